@@ -3,21 +3,23 @@
 Python's share of each layer would take longer than its kernels. The equations and the counts are those of the layers.
 The last bits can differ from theirs. They depend on no crossover, because torch computes nothing.
 
-A plain chain has convolutions, linear and recurrent layers, pools, and a readout at its end. With a residual block, a
-hook, a subclass or a state that is kept between calls, the layers run one by one.
+A plain chain has convolutions, linear and recurrent layers, and pools. Its last weights are fully connected. With a
+residual block, a hook, a subclass or a state that is kept between calls, the layers run one by one.
 """
 
 from __future__ import annotations
 
 import weakref
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 from torch.nn.modules import module as torch_module
 
 from neuro_engine import layers
+from neuro_engine.chain_modules import DividedChain, RowPool, divide_chain, is_changed, run_on_host
 from neuro_engine.engines.operand import is_constant
 from neuro_engine.engines.prediction_plan import (
     FlattenSettings,
@@ -34,10 +36,13 @@ from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import is_exporting, kernels_of
 from neuro_engine.kernels.native.chain import BoundWeights, StageTensors, arrange_depthwise, arrange_recurrent
 from neuro_engine.layers.norms import BatchNorm, FrozenAffine, Norm, WeightNorm
-from neuro_engine.layers.shaping import StepDropout
 from neuro_engine.layers.step_norm import BATCH_NORMS
 
 MAX_EXAMPLES = 4
+may_split_batches = ContextVar("may_split_batches", default=False)
+"""Whether a larger batch of maps may be predicted in parts, see `neuro_engine.batch_prediction`."""
+_CACHED_WEIGHTS = 1 << 17
+"""Each part reads all weights again. So they must stay in a cache, or be few against the neurons' updates."""
 INPUT_AXES = {
     layers.SpikingLinear: 1,
     layers.SpikingRecurrent: 1,
@@ -64,6 +69,7 @@ class _ReadyChain:
         input_form: the shape, strides and type of the input.
         plan: for these two.
         weighted: the layers with weights.
+        ending: the modules after them.
         version: of their tensors, from `_read_version`.
         weights: those tensors as the kernels read them.
         hooks: the tables of all hooks that a prediction would call.
@@ -74,6 +80,7 @@ class _ReadyChain:
     input_form: object
     plan: PredictionPlan
     weighted: list[Any]
+    ending: list[Any]
     version: object
     weights: BoundWeights
     hooks: list[object]
@@ -89,10 +96,10 @@ class _ReadyChain:
 
     def predict(self, x: Tensor) -> Tensor:
         """Run the kernels, and count if the layers have a trace."""
-        readout = self.weighted[-1]
-        output, numbers = self.plan.kernels.run(x, self.weights, mean=bool(readout.mean))
-        if readout.trace is not None:
-            readout.trace.record_later(self.plan.record, numbers)
+        last = self.weighted[-1]
+        output, numbers = self.plan.kernels.run(x, self.weights, mean=bool(vars(last).get("mean")))
+        if last.trace is not None:
+            last.trace.record_later(self.plan.record, numbers)
         return output
 
 
@@ -106,18 +113,44 @@ def predict_at_once(chain: layers.Chain, x: Tensor) -> Tensor | None:
     if torch.is_grad_enabled():
         _ready.pop(chain, None)  # training needs the memory
         return None
+    if may_split_batches.get() and _gains_by_parts(chain, x):
+        return (get_fixed_weights() or FixedWeights()).run(_predict_parts, chain, x)
+    ready = _find_ready(chain, x)
+    return None if ready is None else run_on_host(ready.ending, ready.predict(x))
+
+
+def _gains_by_parts(chain: layers.Chain, x: Tensor) -> bool:
+    if type(x) is not Tensor or x.dim() < 4 or x.shape[1] <= MAX_EXAMPLES:
+        return False
+    body, part = _divide_plain_chain(chain, x).body, x[:, :MAX_EXAMPLES]
+    weighted = [module for module in body if type(module) in INPUT_AXES]
+    plan = plan_prediction(_read_settings(body), part.shape, is_constant(part))
+    if plan is None or weighted[-1].trace is not None:  # each part would count the weights
+        return False
+    return sum(layer.weight.numel() for layer in weighted) <= max(_CACHED_WEIGHTS, plan.neuron_updates // 2)
+
+
+def _predict_parts(chain: layers.Chain, x: Tensor) -> Tensor | None:
+    outputs = []
+    for part in x.split(MAX_EXAMPLES, 1):
+        if (ready := _find_ready(chain, part)) is None:
+            return None
+        outputs.append(ready.predict(part))
+    return run_on_host(_ready[chain].ending, torch.cat(outputs, -2))  # they are (B, O) or (T, B, O)
+
+
+def _find_ready(chain: layers.Chain, x: Tensor) -> _ReadyChain | None:
     ready = _ready.get(chain)
     if ready is None or not ready.is_promised(x):
         ready = _make_ready(chain, x, _ready.pop(chain, None))
-        if ready is None:
-            return None
-        _ready[chain] = ready
-    return ready.predict(x)
+        if ready is not None:
+            _ready[chain] = ready
+    return ready
 
 
 def _make_ready(chain: layers.Chain, x: Tensor, before: _ReadyChain | None) -> _ReadyChain | None:
     """Plan and prepare what has changed since the call before. None if the chain is not plain."""
-    modules = list_plain_modules(chain, x)
+    modules, ending = _divide_plain_chain(chain, x)
     weighted = [module for module in modules if type(module) in INPUT_AXES]
     if not weighted or x.shape[1] > MAX_EXAMPLES or not _are_unwatched(weighted):
         return None
@@ -136,7 +169,8 @@ def _make_ready(chain: layers.Chain, x: Tensor, before: _ReadyChain | None) -> _
         weights = plan.kernels.bind(list(map(_prepare_tensors, weighted)))
     else:
         return None
-    return _ReadyChain(settings, form, plan, weighted, version, weights, _list_hooks(chain) if fixed else [], fixed)
+    hooks = _list_hooks(chain) if fixed else []
+    return _ReadyChain(settings, form, plan, weighted, ending, version, weights, hooks, fixed)
 
 
 def _read_form(x: Tensor) -> object:
@@ -163,22 +197,14 @@ def can_skip_call(chain: layers.Chain, x: Tensor) -> bool:
     return kernels_of(x) is native and not is_changed(chain)
 
 
-def list_plain_modules(chain: layers.Chain, x: Tensor) -> list[Any]:
-    """The modules of a chain; none if something watches their calls, or if the kernels cannot take this input."""
-    if not can_skip_call(chain, x):
-        return []
-    modules = list(chain._modules.values())
-    return [] if any(map(is_changed, modules)) else modules
-
-
-def is_changed(module: nn.Module) -> bool:
-    """Whether a module has hooks or another `forward`, so that it must be called."""
-    hooks = module._forward_hooks or module._forward_pre_hooks or module._backward_hooks or module._backward_pre_hooks
-    return bool(hooks or "forward" in vars(module))
+def _divide_plain_chain(chain: layers.Chain, x: Tensor) -> DividedChain:
+    """Empty if something watches the calls of the modules, or if the kernels cannot take this input."""
+    modules = list(chain._modules.values()) if can_skip_call(chain, x) else []
+    return divide_chain([] if any(map(is_changed, modules)) else modules)
 
 
 def _read_settings(modules: list[Any]) -> tuple[Settings, ...]:
-    """Empty if a module is not plain; subclasses are not. Modules that pass their input on are left out."""
+    """Empty if a module is not plain; subclasses are not."""
     settings: list[Settings] = []
     for module in modules:
         kind = type(module)
@@ -197,14 +223,16 @@ def _read_settings(modules: list[Any]) -> tuple[Settings, ...]:
             settings.append(PoolSettings(module.kernel_size, module.stride, module.padding, divisors[kind]))
         elif kind is layers.GlobalAvgPool2d:
             settings.append(GlobalPoolSettings(module.keepdim))
-        elif not (kind is nn.Identity or (kind in (layers.Dropout, StepDropout, nn.Dropout) and not module.training)):
+        elif kind is RowPool:
+            settings.append(PoolSettings(module.window, module.window, 0, 0 if module.is_max else module.window, 1))
+        else:
             return ()
     return tuple(settings)
 
 
 def _is_plain_layer(layer: Any) -> bool:
     norm = layer._modules.get("norm")  # a module's attributes are slow
-    if "weight" not in layer._parameters or "bias" not in layer._parameters:
+    if "weight" not in layer._parameters or not ("bias" in layer._parameters or "bias" in layer._buffers):
         return False
     if norm is None:
         return True
@@ -215,7 +243,7 @@ def _read_version(weighted: list[Any]) -> object | None:
     """A value that changes with anything that `_prepare_tensors` reads. None if a tensor cannot be hashed."""
     version: list[object] = []
     for layer in weighted:
-        tensors = list(layer._parameters.values())
+        tensors = [*layer._parameters.values(), *layer._buffers.values()]
         if (norm := layer._modules.get("norm")) is not None:
             tensors += [*norm._parameters.values(), *norm._buffers.values()]
             version.append((type(norm), vars(norm).get("factor")))

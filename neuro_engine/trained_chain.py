@@ -15,6 +15,7 @@ from torch import Tensor
 from torch.autograd.function import once_differentiable
 
 from neuro_engine import layers
+from neuro_engine.chain_modules import DROPOUTS, RowPool, divide_chain, is_changed, run_on_host
 from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.operand import is_constant
 from neuro_engine.engines.prediction_plan import GlobalPoolSettings
@@ -23,15 +24,18 @@ from neuro_engine.kernels.crossover import read_setting
 from neuro_engine.kernels.native import training
 from neuro_engine.kernels.native.chain import StageKind
 from neuro_engine.kernels.native.training import ForwardPass
-from neuro_engine.layers.norms import BatchNorm, Norm, WeightNorm
+from neuro_engine.layers.norms import Norm, WeightNorm
 from neuro_engine.layers.shaping import JoinSteps
+from neuro_engine.layers.step_norm import BATCH_NORMS, StepBatchNorm
 from neuro_engine.module_snapshot import read_once
-from neuro_engine.plain_chain import INPUT_AXES, can_skip_call, is_changed
+from neuro_engine.plain_chain import INPUT_AXES, can_skip_call
+from neuro_engine.precision import Precision
 from neuro_engine.trace import Trace
 from neuro_engine.training_plan import (
     BlockSettings,
     ForkSettings,
     LayerSettings,
+    NormSettings,
     Reshaping,
     Settings,
     TrainingPlan,
@@ -39,16 +43,18 @@ from neuro_engine.training_plan import (
 )
 
 _POOLS = {layers.MaxPool2d: StageKind.POOL, layers.AvgPool2d: StageKind.MEAN_POOL}
-_RESHAPINGS = {layers.Flatten: StageKind.FLATTEN, JoinSteps: StageKind.JOIN_STEPS}
-_NORMS = {Norm: training.NO_NORM, WeightNorm: training.WEIGHT_NORM, BatchNorm: training.BATCH_NORM}
+_RESHAPINGS = {
+    layers.Flatten: StageKind.FLATTEN,
+    JoinSteps: StageKind.JOIN_STEPS,
+    **dict.fromkeys(DROPOUTS, StageKind.DROPOUT),
+}
+_NORMS = {Norm: training.NO_NORM, WeightNorm: training.WEIGHT_NORM, **dict.fromkeys(BATCH_NORMS, training.BATCH_NORM)}
 _BLOCK_LAYERS = (layers.SpikingConv2d, layers.SpikingLinear)
 
 
 def train_at_once(chain: layers.Chain, x: Tensor) -> Tensor | None:
     """The differentiable output for an input (T, B, ...); None if the layers must run one by one."""
     if not can_skip_call(chain, x) or x.requires_grad:
-        return None
-    if type(next(reversed(chain._modules.values()), None)) not in (layers.Readout, layers.OverTime):
         return None
     prepared = read_once(chain, _PreparedChain)
     output = prepared.run(x)
@@ -68,12 +74,14 @@ class _PreparedChain:
         """Read the settings and tensors of all modules."""
         self._weighted: list[Any] = []
         self._learned: list[Tensor] = []
+        self._weights: list[Tensor] = []  # BP and WG are counted for each of them, so none may be frozen
         self._leaks: dict[int, Any] = {}  # by the place in `_learned`, the layer that computes its leak from it
         self._added_biases: dict[int, Tensor] = {}
         self._buffers: list[Tensor] = []
-        modules = list(chain._modules.values())
-        self._reduce_steps = modules.pop() if type(modules[-1]) is layers.OverTime else None  # as in converted modules
-        settings = [self._read_module(module) for module in modules]
+        self._dropouts: list[layers.Dropout] = []
+        body, self._ending = divide_chain(list(chain._modules.values()))
+        self._start = [body.pop(0)] if body and type(body[0]) is layers.Flatten and not is_changed(body[0]) else []
+        settings = [part if isinstance(part, RowPool) else self._read_module(part) for part in body]
         self._settings = () if None in settings else tuple(filter(None, settings))
         self._shapes = self._list_shapes()
         self._input_form: object = None
@@ -88,24 +96,25 @@ class _PreparedChain:
 
     def run(self, x: Tensor) -> Tensor | None:
         """See `train_at_once`."""
+        x = run_on_host(self._start, x)
         constant = is_constant(x)
         if not (plan := self._find_plan(x.shape, constant)) or not self._can_run():
             return None
-        learned, readout = self._learned.copy(), self._weighted[-1]
+        learned, last = self._learned.copy(), self._weighted[-1]
         for place, layer in self._leaks.items():
             learned[place] = layer.leak
         for place, bias in self._added_biases.items():
             learned[place] = learned[place] + bias
-        folded = x[0] if constant else x.flatten(0, 1)
-        done = plan.kernels.forward(folded.unsqueeze(2) if x.dim() == 4 else folded, learned + self._buffers)
+        masks = [_draw_factors(*pair, last.precision) for pair in zip(self._dropouts, plan.dropped_shapes, strict=True)]
+        done = plan.kernels.forward(_fold_steps(x, constant, last.precision), learned + self._buffers + masks)
         if done is None:  # the layers take other types, and say which weights are not finite
             return None
         for layer in self._weighted:
             forget_weights(layer)
-        if readout.trace is not None:
-            readout.trace.record_later(plan.count_forward, done.numbers)
-        output: Tensor = _ChainFunction.apply((plan, done, readout.trace, readout.mean), *learned)  # type: ignore[no-untyped-call]
-        return output if self._reduce_steps is None else self._reduce_steps(output)
+        if last.trace is not None:
+            last.trace.record_later(plan.count_forward, done.numbers)
+        step = plan, done, last.trace, vars(last).get("mean", False)
+        return run_on_host(self._ending, _ChainFunction.apply(step, *learned))  # type: ignore[no-untyped-call]
 
     def _find_plan(self, input_shape: torch.Size, constant: bool) -> TrainingPlan | None:
         form = input_shape, constant, read_setting()
@@ -116,13 +125,15 @@ class _PreparedChain:
     def _can_run(self) -> bool:
         """Checks what can change without a change of a module."""
         trace = self._weighted[-1].trace
-        return all([layer.trace is trace for layer in self._weighted] + [p.requires_grad for p in self._learned])
+        return all([layer.trace is trace for layer in self._weighted] + [x.requires_grad for x in self._weights])
 
     def _read_module(self, module: Any) -> Settings | None:
         """None for a module that is not plain; subclasses are not."""
         kind = type(module)
         if module is None or is_changed(module):
             return None
+        if kind in DROPOUTS:
+            self._dropouts.append(module)
         if kind in _RESHAPINGS:
             return Reshaping(_RESHAPINGS[kind])
         if kind in _POOLS:
@@ -163,24 +174,28 @@ class _PreparedChain:
         """The layer's tensors are added to the lists."""
         if type(layer) not in INPUT_AXES or layer._watched or layer._mask is not None:
             return None
-        find, norm = layer._parameters.get, layer._modules.get("norm")
-        gain, bias = find("gain"), find("bias")
+        find, norm = (layer._buffers | layer._parameters).get, layer._modules.get("norm")
+        gain, bias = find("gain"), find("bias")  # a converted layer without a bias has zeros as a buffer
         statistics: tuple[Any, Any] = None, None
-        described = training.NO_NORM, 1.0, 0.0
+        described = NormSettings()
         if norm is not None:
             if type(norm) not in _NORMS or is_changed(norm):
                 return None
-            described = _NORMS[type(norm)], 1.0, 0.0
-        if type(norm) is BatchNorm:
+            described = NormSettings(_NORMS[type(norm)])
+        if type(norm) in BATCH_NORMS:
             if not norm.training or bias is not None:
                 return None
-            gain, bias, described = norm.weight, norm.bias, (training.BATCH_NORM, norm.factor, norm.momentum)
+            by_step = (True, norm.averages_steps) if type(norm) is StepBatchNorm else (False, False)
+            gain, bias = norm.weight, norm.bias
+            described = NormSettings(training.BATCH_NORM, norm.factor, norm.momentum, *by_step)
             self._buffers += (statistics := (norm.running_mean, norm.running_var))
         leak = find("raw_leak") if find("leak_logit") is None else find("leak_logit")
         tensors = find("weight"), gain, bias, leak, find("threshold"), find("recurrent_weight")
         for name, x in zip(training.TENSORS, tensors, strict=False):
             if x is None:
                 continue
+            if name in ("weight", "recurrent"):
+                self._weights.append(x)
             if name == "leak":
                 self._leaks[len(self._learned)] = layer
             if x is bias and (added := find("recurrent_bias")) is not None:
@@ -191,6 +206,19 @@ class _PreparedChain:
         return LayerSettings(layer.describe(), INPUT_AXES[type(layer)], described, shapes)
 
 
+def _fold_steps(x: Tensor, constant: bool, precision: Precision) -> Tensor:
+    """The input (T, B, ...) as the maps (N, C, ...) of its distinct steps."""
+    if not constant and x.transpose(0, 1).is_contiguous():  # one copy then orders and converts it
+        x = x.to(precision.storage, memory_format=torch.contiguous_format)
+    folded = x[0] if constant else x.flatten(0, 1)
+    return folded.unsqueeze(2) if x.dim() == 4 else folded
+
+
+def _draw_factors(dropout: layers.Dropout, shape: torch.Size, precision: Precision) -> Tensor:
+    """What a dropout multiplies each value of a map (T, B, C, ...) with, in the kernels' order."""
+    return dropout._draw_factors(shape, precision.storage).float().flatten(1).expand(shape[0], -1).flatten()
+
+
 class _ChainFunction(torch.autograd.Function):
     """Connects the result of a forward pass with the parameters."""
 
@@ -199,7 +227,7 @@ class _ChainFunction(torch.autograd.Function):
         ctx.plan, done, ctx.trace, is_mean = step
         ctx.numbers = done.numbers
         ctx.save_for_backward(done.input, done.record, *learned)
-        return done.membrane.mean(0) if is_mean else done.membrane
+        return done.output.mean(0) if is_mean else done.output
 
     @staticmethod
     @once_differentiable

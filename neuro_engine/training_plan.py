@@ -11,6 +11,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
+from neuro_engine.chain_modules import RowPool
 from neuro_engine.engines.backward import count_membrane, count_synapse_backward
 from neuro_engine.engines.forward import LayerSpec, count_neuron, count_readout, count_synapse
 from neuro_engine.engines.operand import Operand
@@ -23,7 +24,7 @@ from neuro_engine.kernels.crossover import SCATTER, find_limit
 from neuro_engine.kernels.native import training
 from neuro_engine.kernels.native.chain import StageKind
 from neuro_engine.kernels.native.sequence import sequence_struct
-from neuro_engine.kernels.native.training import LEARNED, NO_MAP, SynapseCounts, TrainingChain, TrainingStage
+from neuro_engine.kernels.native.training import LEARNED, MASK, NO_MAP, SynapseCounts, TrainingChain, TrainingStage
 from neuro_engine.layers.current import count_current
 from neuro_engine.layers.norms import EPSILON
 from neuro_engine.neuron import LIF
@@ -32,7 +33,18 @@ from neuro_engine.synapse import ConvSynapse
 from neuro_engine.trace import Trace, batch_norm_passes
 
 MAX_VALUES, MAX_WEIGHTS = 1 << 23, 1 << 23
-"""Of all outputs, and all weights. In a larger step Python hardly counts, and the layers need less memory."""
+"""Of all outputs, and all weights. In a larger step Python hardly counts, and the layers need less memory. Outputs that
+a max-pool takes do not count, because the chain keeps them as bits at most."""
+
+
+class NormSettings(NamedTuple):
+    """The kind of a norm, and the rest of a batch norm."""
+
+    kind: int = training.NO_NORM
+    factor: float = 1.0
+    momentum: float = 0.0
+    each_step: bool = False
+    averages_steps: bool = False
 
 
 class LayerSettings(NamedTuple):
@@ -40,8 +52,7 @@ class LayerSettings(NamedTuple):
 
     spec: LayerSpec
     axes: int
-    norm: tuple[int, float, float]
-    """Its kind, and the factor and momentum of a batch norm."""
+    norm: NormSettings
     shapes: tuple[torch.Size | None, ...]
     """Of `training.TENSORS`."""
 
@@ -54,7 +65,7 @@ class BlockSettings(NamedTuple):
 
 
 class Reshaping(NamedTuple):
-    """A pool with the side of its window, or a module that only moves values."""
+    """A pool with the side of its window, or a module that only moves or drops values."""
 
     kind: StageKind
     window: int = 0
@@ -67,7 +78,7 @@ class ForkSettings(NamedTuple):
     side: tuple[Settings, ...]
 
 
-Settings = LayerSettings | BlockSettings | ForkSettings | Reshaping | GlobalPoolSettings
+Settings = LayerSettings | BlockSettings | ForkSettings | Reshaping | RowPool | GlobalPoolSettings
 
 
 class _CountedLayer(NamedTuple):
@@ -86,17 +97,28 @@ class _CountedLayer(NamedTuple):
 
 
 class TrainingPlan:
-    """The kernels of a chain for inputs of one shape, and the counts that follow from their numbers."""
+    """The kernels of a chain for inputs of one shape, and the counts that follow from their numbers.
 
-    def __init__(self, kernels: TrainingChain, counted: list[_CountedLayer], owners: list[native.Layer]) -> None:
-        self.kernels, self._counted = kernels, counted
+    Attributes:
+        kernels: take the learned tensors, the running statistics, and then the factors of each dropout.
+        dropped_shapes: of the input (T, B, ...) of each dropout.
+    """
+
+    def __init__(
+        self,
+        kernels: TrainingChain,
+        counted: list[_CountedLayer],
+        owners: list[native.Layer],
+        dropped: list[torch.Size],
+    ) -> None:
+        self.kernels, self._counted, self.dropped_shapes = kernels, counted, dropped
         self._owners = owners  # the stages have addresses in them
 
     def count_forward(self, trace: Trace, numbers: Sequence[int]) -> None:
         """Record FP."""
         for stage, settings, operand, weight, membrane, recurrent, _, feeds in self._counted:
             spec, found = replace(settings.spec, trace=trace), self.kernels.read_counts(numbers, stage)
-            has_batch_norm = settings.norm[0] == training.BATCH_NORM
+            has_batch_norm = settings.norm.kind == training.BATCH_NORM
             if has_batch_norm:
                 for engine, count in batch_norm_passes(membrane[: operand.steps].numel()).items():
                     trace.record(spec.name, engine, count)
@@ -167,25 +189,34 @@ class _Planner:
             return self._add_block(part)
         return bool(self._stages) and self._add_after_layer(part)
 
-    def _add_after_layer(self, part: ForkSettings | Reshaping | GlobalPoolSettings) -> bool:
+    def _add_after_layer(self, part: ForkSettings | Reshaping | RowPool | GlobalPoolSettings) -> bool:
+        if isinstance(part, RowPool):
+            return self._add_pool(StageKind.POOL if part.is_max else StageKind.MEAN_POOL, part.window, sides=1)
         if isinstance(part, ForkSettings):
             return self._add_fork(part)
         if isinstance(part, GlobalPoolSettings):
             return self._add_global_pool(keepdim=part.keepdim)
         if part.kind is StageKind.JOIN_STEPS:
             return self._join_steps()
-        return self._flatten() if part.kind is StageKind.FLATTEN else self._add_pool(part.kind, part.window)
+        if part.kind is StageKind.DROPOUT:
+            return self._add_elementwise(part.kind)
+        return self._flatten() if part.kind is StageKind.FLATTEN else self._add_pool(part.kind, part.window, sides=2)
 
     def finish(self) -> TrainingPlan | None:
-        """None unless a layer is first, the only readout is last, and all are in fp16 or in fp32."""
+        """None unless a layer is first, a fully connected one is last, all others fire, and all are fp16 or fp32."""
         stages, counted = self._stages, self._counted
         readouts = [layer.stage for layer in counted if layer.settings.spec.surrogate is None]
         precisions = {layer.settings.spec.precision for layer in counted}
-        if len(counted) < 2 or readouts != [len(stages) - 1] or precisions not in ({FP16}, {FP32}):
+        if len(counted) < 2 or counted[-1].stage != len(stages) - 1 or len(self._maps[-1]) != 3:
             return None
-        values, weights = sum(x.membrane.numel() for x in counted), sum(x.weight.numel() for x in counted)
-        if values > MAX_VALUES or weights > MAX_WEIGHTS:
+        if readouts not in ([], [len(stages) - 1]) or precisions not in ({FP16}, {FP32}):
             return None
+        pooled = {stage.source - 1 for stage in stages if stage.kind == StageKind.POOL}
+        values = sum(x.membrane.numel() for x in counted if x.stage not in pooled)
+        if values > MAX_VALUES or sum(x.weight.numel() for x in counted) > MAX_WEIGHTS:
+            return None
+        if not readouts:
+            self._add_elementwise(StageKind.OUTPUT)
         shapes = list[torch.Size]()
         for slots in (range(LEARNED), range(LEARNED, len(training.TENSORS))):
             for layer in counted:
@@ -193,11 +224,17 @@ class _Planner:
                     if (shape := layer.settings.shapes[slot]) is not None:
                         stages[layer.stage].places[slot] = len(shapes)
                         shapes.append(shape)
-        return TrainingPlan(TrainingChain(stages, shapes, precisions.pop().storage), counted, self._owners)
+        dropped = []
+        for stage in stages:
+            if stage.kind == StageKind.DROPOUT:
+                stage.places[MASK] = len(shapes)
+                dropped.append(self._maps[stage.source])
+                shapes.append(torch.Size([dropped[-1].numel()]))
+        return TrainingPlan(TrainingChain(stages, shapes, precisions.pop().storage), counted, self._owners, dropped)
 
     def _append(self, stage: TrainingStage, source: int, output: Sequence[int]) -> None:
         stage.source, stage.skip = source, NO_MAP
-        stage.places[:] = [-1] * len(training.TENSORS)
+        stage.places[:] = [-1] * len(stage.places)
         self._stages.append(stage)
         self._maps.append(torch.Size(output))
         self._source = len(self._stages)
@@ -265,14 +302,20 @@ class _Planner:
         self._append(stage, self._source, output)
         return True
 
-    def _add_pool(self, kind: StageKind, window: int) -> bool:
-        if len(self._maps[self._source]) != 5:
+    def _add_elementwise(self, kind: StageKind) -> bool:
+        steps, batch, *features = shape = self._maps[self._source]
+        size = math.prod(features)
+        self._add_reshaping(kind, native.Geometry(steps * batch, 1, 1, size, 1, 1, size), shape)
+        self._stages[-1].layer.steps = steps
+        return True
+
+    def _add_pool(self, kind: StageKind, window: int, *, sides: int) -> bool:
+        steps, batch, c, *lengths = self._maps[self._source]
+        if len(lengths) != sides or window > min(*lengths, native.WIDEST_POOL):
             return False
-        steps, batch, c, h, w = self._maps[self._source]
-        if window > min(h, w, native.WIDEST_POOL):
-            return False
-        geometry = native.Geometry(steps * batch, h, w, c, h // window, w // window, c, window, window)
-        return self._add_reshaping(kind, geometry, (steps, batch, c, geometry.oh, geometry.ow))
+        (_, h, w), high = _as_map((c, *lengths)), window if sides == 2 else 1
+        geometry = native.Geometry(steps * batch, h, w, c, h // high, w // window, c, high, window)
+        return self._add_reshaping(kind, geometry, (steps, batch, c, *(length // window for length in lengths)))
 
     def _add_global_pool(self, *, keepdim: bool) -> bool:
         if len(self._maps[self._source]) != 5:
@@ -307,16 +350,17 @@ def _shape_layer(
 ) -> _CountedLayer | None:
     """None if the kernels cannot run the layer on an input (T, B, ...) of this shape."""
     weight, gain, bias, leak, threshold, recurrent, *statistics = layer.shapes
-    spec, norm = layer.spec, layer.norm[0]
+    spec, norm = layer.spec, layer.norm.kind
     neuron = spec.neuron if feeds is None else LIF()  # a shortcut's neurons are not used
     folded = torch.Size(((1 if constant else shape[0]) * shape[1], *shape[2:]))
     if weight is None or not spec.synapse.plain or len(folded) != len(weight) or folded[1] != weight[1]:
         return None
     output, channels = spec.synapse.output_shape(folded, weight), weight[:1]
+    groups = shape[0] if layer.norm.each_step and not constant else 1
     fits = (
         min(output) >= 1
         and (bias, gain) == (channels, None if norm == training.NO_NORM else channels)
-        and (norm != training.BATCH_NORM or (statistics == [channels] * 2 and output.numel() > output[1]))
+        and (norm != training.BATCH_NORM or (statistics == [channels] * 2 and output.numel() > groups * output[1]))
         and (leak is not None, threshold is not None) == (neuron.learn_leak, neuron.learn_threshold)
         and (leak is None or leak.numel() == 1 or leak == (*channels, *[1] * (len(output) - 2)))
         and (threshold is None or threshold.numel() == 1)
@@ -336,10 +380,11 @@ def _shape_layer(
 
 def _plan_layer(layer: _CountedLayer, owners: list[native.Layer]) -> TrainingStage:
     """The stage, but for its maps and the places of its tensors. The kernels' layers are added to `owners`."""
-    spec, _, (norm, factor, momentum), shapes = layer.settings
+    spec, _, norm, shapes = layer.settings
     leak = shapes[training.TENSORS.index("leak")]
-    stage = TrainingStage(StageKind.LAYER if spec.surrogate else StageKind.READOUT, norm)
-    stage.factor, stage.momentum, stage.epsilon, stage.leaks = factor, momentum, EPSILON, math.prod(leak or ())
+    stage = TrainingStage(StageKind.LAYER if spec.surrogate else StageKind.READOUT, norm.kind)
+    stage.factor, stage.momentum, stage.each_step, stage.averages_steps = norm[1:]
+    stage.epsilon, stage.leaks = EPSILON, math.prod(leak or ())
     synapses = {"layer": (layer.operand, layer.weight), **({"loop": layer.recurrent} if layer.recurrent else {})}
     for n, (name, (operand, weight)) in enumerate(synapses.items()):
         owners.append(found := find_layer(spec, operand.shape, weight.shape, operand.constant))

@@ -40,12 +40,16 @@ class LayerSettings(NamedTuple):
 
 
 class PoolSettings(NamedTuple):
-    """A pool over square windows. It divides their sum by `divisor`; with 0, it takes their maximum."""
+    """A pool over square windows. It divides their sum by `divisor`; with 0, it takes their maximum.
+
+    With one of `sides`, it pools a sequence.
+    """
 
     side: int
     stride: int
     padding: int
     divisor: int
+    sides: int = 2
 
 
 class GlobalPoolSettings(NamedTuple):
@@ -74,6 +78,7 @@ class PredictionPlan:
 
     def __init__(self, kernels: KernelChain, silent: Sequence[Trace], steps: int) -> None:
         self.kernels = kernels
+        self.neuron_updates = sum(count.neuron_updates for trace in silent for _, _, count in trace)
         self._steps = steps
         self._layers = [[(name, count, trace.geometry[name]) for name, _, count in trace] for trace in silent]
 
@@ -109,8 +114,10 @@ def _fill_in(silent: EngineCount, events: int, ops: Steps, fired: Steps) -> Engi
 def plan_prediction(settings: tuple[Settings, ...], input_shape: torch.Size, constant: bool) -> PredictionPlan | None:
     """None if the kernels cannot run these modules, or if an input (T, B, ...) of this shape does not fit them."""
     weighted = [part for part in settings if isinstance(part, LayerSettings)]
-    readouts = [part for part in weighted if part.surrogate is None]
-    if len(weighted) < 2 or readouts != [settings[-1]] or {part.precision for part in weighted} not in ({FP16}, {FP32}):
+    if len(weighted) < 2 or weighted[-1] is not settings[-1] or weighted[-1].axes != 1:
+        return None
+    has_inner_readout = any(part.surrogate is None for part in weighted[:-1])
+    if has_inner_readout or {part.precision for part in weighted} not in ({FP16}, {FP32}):
         return None
     steps, batch = input_shape[:2]
     features = tuple(input_shape[2:])
@@ -139,18 +146,20 @@ def plan_prediction(settings: tuple[Settings, ...], input_shape: torch.Size, con
 
 
 def _plan_pool(pool: PoolSettings | GlobalPoolSettings, images: int, features: tuple[int, ...]) -> _Planned | None:
-    if len(features) != 3:
+    sides = pool.sides if isinstance(pool, PoolSettings) else 2
+    if len(features) != 1 + sides:
         return None
-    c, h, w = features
+    c, h, w = features if sides == 2 else (features[0], 1, features[1])
     if isinstance(pool, GlobalPoolSettings):
         stage = ChainStage(StageKind.MEAN_POOL, native.Geometry(images, h, w, c, 1, 1, c, h, w, 1), divisor=h * w)
         return stage, (c, 1, 1) if pool.keepdim else (c,)
-    oh, ow = ((side + 2 * pool.padding - pool.side) // pool.stride + 1 for side in (h, w))
+    window = pool.side if sides == 2 else 1, pool.side
+    oh, ow = ((side + 2 * pool.padding - k) // pool.stride + 1 for side, k in zip((h, w), window, strict=True))
     if min(oh, ow) < 1:
         return None
-    geometry = native.Geometry(images, h, w, c, oh, ow, c, pool.side, pool.side, pool.stride, pool.padding)
+    geometry = native.Geometry(images, h, w, c, oh, ow, c, *window, pool.stride, pool.padding)
     kind = StageKind.MEAN_POOL if pool.divisor else StageKind.POOL
-    return ChainStage(kind, geometry, divisor=pool.divisor), (c, oh, ow)
+    return ChainStage(kind, geometry, divisor=pool.divisor), (c, oh, ow) if sides == 2 else (c, ow)
 
 
 def _plan_layer(layer: LayerSettings, shape: tuple[int, ...], constant: bool, silent: Trace) -> _Planned | None:

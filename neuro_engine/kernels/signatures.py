@@ -35,8 +35,8 @@ SIGNATURES: Final = {
     "count_pairs": ("PPPPi", "i"),
     "count_depthwise_pairs": ("PPPPi", "i"),
     "tally": ("PqqqqPPPP", "i"),
-    "pool_forward": ("PiqqqqqPPi", "i"),
-    "pool_backward": ("PPiqqqqqPi", "i"),
+    "pool_forward": ("PiqqqqqqPPi", "i"),
+    "pool_backward": ("PPiqqqqqqPi", "i"),
     "round_half": ("PqIPi", "i"),
     "count_planes": ("PqqqqfPPi", "i"),
     # neuron.c

@@ -274,12 +274,18 @@ class Dropout(nn.Module):
         """Draw a mask and apply it."""
         if not self.training or not self.p:
             return x
-        # Drawn on the CPU: a seed then gives the same mask on every device
-        mask = self._draw_mask(x).to(x.device)
-        return x * (mask / (1.0 - self.p) if self.scaled else mask)
+        return x * self._draw_factors(x.shape, x.dtype).to(x.device).movedim(-1, min(2, x.dim() - 1))
 
-    def _draw_mask(self, x: Tensor) -> Tensor:
-        return torch.empty_like(x[:1], device="cpu", requires_grad=False).bernoulli_(1.0 - self.p)
+    def _draw_factors(self, shape: Sequence[int], dtype: torch.dtype) -> Tensor:
+        """For an input (T, B, C, ...), the factors (T or 1, B, ..., C).
+
+        They are drawn on the CPU and in this order, so a seed gives the same ones for any device and memory format.
+        """
+        mask = self._draw_mask((*shape[:2], *shape[3:], *shape[2:3]), dtype)
+        return mask.div_(1.0 - self.p) if self.scaled else mask
+
+    def _draw_mask(self, shape: Sequence[int], dtype: torch.dtype) -> Tensor:
+        return torch.empty(1, *shape[1:], dtype=dtype, device="cpu").bernoulli_(1.0 - self.p)
 
     def follow(self, values: bool) -> bool:
         """See `PropagatesInputKind`. Scaled spikes count as values."""
@@ -290,8 +296,8 @@ class Dropout(nn.Module):
 class StepDropout(Dropout):
     """A `Dropout` with a new mask at each time step, as torch's has in a converted module."""
 
-    def _draw_mask(self, x: Tensor) -> Tensor:
-        return torch.rand_like(x, dtype=torch.float32, device="cpu").ge_(self.p).to(x.dtype)  # faster than bernoulli_
+    def _draw_mask(self, shape: Sequence[int], dtype: torch.dtype) -> Tensor:
+        return torch.rand(shape, dtype=torch.float32, device="cpu").ge_(self.p).to(dtype)  # faster than bernoulli_
 
 
 def build_module_dropout(p: float, *, each_step: bool) -> Dropout:

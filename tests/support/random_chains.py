@@ -1,4 +1,4 @@
-"""Random small networks of all that a prediction in one call takes. They are the same on each processor."""
+"""Random small networks of all that one kernel call takes."""
 
 import random
 
@@ -7,8 +7,11 @@ import torch
 from torch import nn
 
 from neuro_engine import layers
+from neuro_engine.layers.shaping import StepDropout
+from neuro_engine.layers.step_norm import StepBatchNorm
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
+from neuro_engine.surrogate import atan, sigmoid, triangle
 
 CHANNELS = (2, 3, 6, 16, 20, 40, 70)
 NEURONS = (
@@ -21,11 +24,12 @@ NEURONS = (
     LIF(reset="soft", learn_leak=True, reset_after_leak=True),
     LIF(synapse_leak=0.4, adaptation=0.3),
 )
+SURROGATES = (triangle(), atan(), sigmoid())
 
 
 @torch.no_grad()
 def draw_chain(seed):
-    """A network in evaluation mode, and an input."""
+    """A network in evaluation mode, and an input. They are the same on each processor."""
     choose, numbers = random.Random(seed).choice, np.random.RandomState(seed)
 
     def draw(low, high, shape):
@@ -72,3 +76,45 @@ def draw_chain(seed):
     network = SpikingNetwork(dict(parts.named_children()))
     network.set_precision(choose(("fp16", "fp16", "fp32")))
     return network.eval(), x
+
+
+def draw_converted(seed, norms=("batch", "step", "averaged steps", "none")):
+    """Layers as conversion leaves them: with dropout, without some biases, and with a last layer that fires."""
+    torch.manual_seed(seed)
+    choose = random.Random(seed).choice
+    sides = choose(((8, 12), (4, 8), (7, 6), (16,), (13,), (3, 2)))
+    x = (torch.rand(choose((1, 3, 4)), choose((5, 9)), 2, *sides) < 0.4).float()
+    x = choose((x, x.transpose(0, 1).contiguous().transpose(0, 1), x[0].expand(x.shape)))
+    parts = nn.Sequential()
+
+    @torch.no_grad()
+    def find_features():
+        return parts.eval()(x).shape[2:]
+
+    def add(kind, outputs, *window):
+        norm, reset = choose(norms), choose(("hard", "soft", "none"))
+        neuron = LIF(0.5, choose((0.5, 1.0)), 0.2, reset, choose((True, False)), synapse_leak=choose((0, 0, 0, 0.5)))
+        options = {"norm": norm if "step" not in norm else lambda channels, _: StepBatchNorm(channels)}
+        layer = kind(find_features()[0], outputs, *window, neuron=neuron, surrogate=choose(SURROGATES), **options)
+        if norm == "averaged steps":
+            layer.norm.averages_steps = True
+        if norm == "none" and choose((True, False)):
+            del layer.bias
+            layer.register_buffer("bias", torch.zeros(outputs), persistent=False)
+        parts.append(layer)
+
+    def add_dropout():
+        parts.append(choose((layers.Dropout(0.5), StepDropout(0.25), layers.Dropout(0.0), nn.Identity())))
+
+    for _ in range(0 if sides == (3, 2) else 2):
+        add((layers.SpikingConv1d, layers.SpikingConv2d)[len(sides) - 1], choose((16, 32, 48, 5)), 3, 1, 1)
+        window = min(choose((2, 2, 2, 3)), *find_features()[1:])
+        row_pool = [layers.Operation("unfold", -1, window, window), layers.Operation("max", -1)]
+        parts.extend(choose((row_pool if len(sides) == 1 else [layers.MaxPool2d(window)],) * 3 + ([],)))
+        add_dropout()
+    parts.append(layers.Flatten())
+    add(layers.SpikingLinear, choose((16, 21)))
+    add_dropout()
+    add(layers.SpikingLinear, choose((6, 32)))
+    parts.extend(choose(([], [layers.OverTime("sum")], [layers.Vote(2), layers.OverTime()])))
+    return SpikingNetwork(dict(parts.named_children())).train(), x

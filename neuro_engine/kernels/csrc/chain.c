@@ -13,15 +13,15 @@ static const double DENSE_VALUES = 0.4; /* density from which multiplying all va
 enum { MANY_PIXELS = 24 };              /* from so many, `narrow_gather` uses each weight often enough */
 enum { FEW_USES = 4 };                  /* of a row of weights: up to so many, `linear_gather` is faster than `gather` */
 
-/* `is_usual` promises halves, and windows of 2 x 2 without padding. */
-INLINE void pool_windows(const stage *s, int is_max, int is_usual, const void *x, int is_half, void *out) {
+/* A `usual_height` above 0 promises halves, and windows of that height and the width 2 without padding. */
+INLINE void pool_windows(const stage *s, int is_max, int usual_height, const void *x, int is_half, void *out) {
     const geometry g = s->g;
     const float divisor = (float)s->divisor;
     for (int64_t line = 0, to = 0; line < g.n * g.oh; line++) {
         int64_t top = line % g.oh * g.stride - g.padding, first_row = line / g.oh * g.h + maximum(top, 0);
-        int64_t high = is_usual ? 2 : minimum(top + g.kh, g.h) - maximum(top, 0);
+        int64_t high = usual_height ? usual_height : minimum(top + g.kh, g.h) - maximum(top, 0);
         for (int64_t ox = 0, left = -g.padding; ox < g.ow; ox++, left += g.stride, to += g.c) {
-            int64_t wide = is_usual ? 2 : minimum(left + g.kw, g.w) - maximum(left, 0);
+            int64_t wide = usual_height ? 2 : minimum(left + g.kw, g.w) - maximum(left, 0);
             int64_t corner = (first_row * g.w + maximum(left, 0)) * g.c;
             for (int64_t i = 0; i < g.c; i += LANES) {
                 vec result = splat(0.f); /* spikes are not negative */
@@ -38,9 +38,10 @@ INLINE void pool_windows(const stage *s, int is_max, int is_usual, const void *x
 }
 
 SEPARATE void pool(const stage *s, const void *x, int is_half, void *out) {
-    int is_usual = is_half && s->g.kh == 2 && s->g.kw == 2 && !s->g.padding;
-    if (is_usual && s->kind == MAX_POOL) pool_windows(s, 1, 1, x, 1, out);
-    else if (is_usual) pool_windows(s, 0, 1, x, 1, out);
+    const int64_t usual_height = is_half && s->g.kw == 2 && !s->g.padding ? s->g.kh : 0;
+    if (usual_height == 2 && s->kind == MAX_POOL) pool_windows(s, 1, 2, x, 1, out);
+    else if (usual_height == 2) pool_windows(s, 0, 2, x, 1, out);
+    else if (usual_height == 1 && s->kind == MAX_POOL) pool_windows(s, 1, 1, x, 1, out);
     else pool_windows(s, s->kind == MAX_POOL, 0, x, is_half, out);
 }
 
@@ -99,8 +100,8 @@ static int run_layer(const stage *s, const tensors *t, const void *x, void *out,
     return fire_sequence(&neurons, t->recurrent, current, s->repeats > 1, NULL, fired, 1);
 }
 
-/* input [n][c][h][w] -> the membranes of the last stage, a readout, or their `mean` over time. No map has more than `most`
- * values. `numbers` must be zeros, and get those of `run_layer` for each stage with weights. */
+/* input [n][c][h][w] -> the output of the last stage as floats, or the `mean` of a readout over time. No map has more than
+ * `most` values. `numbers` must be zeros, and get those of `run_layer` for each stage with weights. */
 int run_chain(const stage *stages, int64_t count, const tensors *all, const float *input, int64_t most, int mean,
               float *out, int64_t *numbers, int threads) {
     most = padded(most) + UNIT;
@@ -122,7 +123,7 @@ int run_chain(const stage *stages, int64_t count, const tensors *all, const floa
     int failed = 0;
     for (int64_t k = 0; !failed && k < count; k++) {
         const stage *s = stages + k;
-        void *next = k == count - 1 && !mean ? out : maps + k % 2 * most;
+        void *next = maps + k % 2 * most;
         if (s->kind == FLATTEN) {
             transpose_each(x, next, is_half, s->g.n, s->g.h * s->g.w, s->g.c);
         } else if (s->kind == MAX_POOL || s->kind == MEAN_POOL) {
@@ -134,6 +135,8 @@ int run_chain(const stage *stages, int64_t count, const tensors *all, const floa
         x = next;
     }
     const sequence *last = &stages[count - 1].neurons;
+    const int has_halves = is_half && stages[count - 1].kind == LAYER;
+    if (!mean && !failed) widen(x, has_halves, 0, last->steps * last->pixels * last->c, out);
     for (int64_t i = 0, size = last->pixels * last->c; mean && !failed && i < size; i++) {
         float sum = 0.f;
         for (int64_t t = 0; t < last->steps; t++) sum += ((const float *)x)[t * size + i];

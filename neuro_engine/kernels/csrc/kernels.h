@@ -37,8 +37,8 @@ int count_pairs(const geometry *g, const int32_t *count, const int32_t *grad, in
 void transpose(const void *from, const int64_t *from_rows, int64_t rows, int64_t columns, void *to,
                const int64_t *to_rows, int64_t size);
 int transpose_maps(const void *x, void *out, int is_half, int64_t n, int64_t rows, int64_t columns, int threads);
-int pool_forward(const void *x, int is_half, int64_t n, int64_t h, int64_t w, int64_t c, int64_t k, void *out,
-                 uint8_t *from, int threads);
+int pool_forward(const void *x, int is_half, int64_t n, int64_t h, int64_t w, int64_t c, int64_t kh, int64_t kw,
+                 void *out, uint8_t *from, int threads);
 int integrate(const float *x, float leak, float gain, int backward, int64_t steps, int64_t count, float *out,
               int threads);
 int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps, int transposed, void *out,

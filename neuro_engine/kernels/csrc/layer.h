@@ -31,6 +31,28 @@ typedef struct {
     float *adapted;                /* the adaptation at each step, if there is one and BP needs it */
 } sequence;
 
+/* The maps of `single_spike_backward`, [steps][pixels][c]. Without a pool, they are those of `neuron_backward`. */
+typedef struct {
+    const half *grad, *membrane, *current;
+    half *grad_current;
+    int32_t *nonzeros; /* or NULL */
+    int64_t steps, pixels, c;
+    int constant, each_step; /* with the latter, each step has its own sums */
+    const geometry *pool;    /* over 2 x 2 or 1 x 2 pixels, if `grad` is that of its output; or NULL */
+    const uint16_t *winners; /* [steps][pixels][c / UNIT]: a bit for each neuron that gets its window's gradient */
+} spike_gradients;
+
+/* True if `single_spike_backward` takes these neurons. */
+INLINE int has_single_spikes(const neuron *n, int is_half, int64_t c) {
+    return is_half && c && c % LANES == 0 && !fires_several(n);
+}
+
+enum { BLOCK_NEURONS = 2048 }; /* approximate number of neurons in a task */
+
+INLINE int64_t block_pixels(int64_t channels) {
+    return channels >= BLOCK_NEURONS ? 1 : channels ? BLOCK_NEURONS / channels : BLOCK_NEURONS;
+}
+
 int64_t tallied(const int32_t *counts, int64_t steps, const geometry *g, const int32_t *by_row,
                 const int32_t *by_column, int64_t factor, int64_t *events, int64_t *ops);
 int arranged(const layer *l, const void *weight, int backward, void *rows, int threads);
@@ -47,8 +69,9 @@ int neuron_forward(const neuron *n, const void *current, int current_is_half, in
                    int64_t *fired, int64_t steps, int64_t pixels, int64_t c, int threads);
 finisher fire_bits;
 int pool_bits(const geometry *g, uint16_t *bits, half *out, uint64_t *packed, int32_t *counts, int threads);
-int pooled_backward(const layer *l, const half *grad, const uint16_t *winners, const half *membrane, half *grad_current,
-                    float *sums, int32_t *nonzeros, int threads);
+int fire_normalised_bits(const layer *l, const half *current, const float *factors, int64_t of_step, half *membrane,
+                         uint16_t *spikes, int64_t *fired, int threads);
+int single_spike_backward(const neuron *n, const spike_gradients *m, float *sums, int threads);
 int sequence_tasks(const sequence *s);
 int fire_sequence(const sequence *given, const float *rows, const float *current, int constant, float *after,
                   int64_t *fired, int threads);
@@ -57,7 +80,7 @@ int sequence_forward(const sequence *given, const float *current, int constant, 
 int sequence_backward(const sequence *given, const void *grad, const float *grad_after, float *grad_current,
                       float *grad_before, void *grad_spikes_before, float *sums, int threads);
 int pool_backward(const void *grad, const uint8_t *from, int is_half, int64_t n, int64_t h, int64_t w, int64_t c,
-                  int64_t k, void *out, int threads);
+                  int64_t kh, int64_t kw, void *out, int threads);
 
 enum { SUMMED_PIXELS = 1024 }; /* of a task of `channel_sums` */
 

@@ -178,15 +178,15 @@ int tally(const int32_t *counts, int64_t steps, int64_t rows, int64_t h, int64_t
 }
 
 /* One row of windows: x and `to` begin at its first element. With `whole`, the channels fill their registers. */
-INLINE void pool_row(const void *x, int is_half, int whole, int64_t first, int64_t w, int64_t c, int64_t k, int64_t ow,
-                     void *out, uint8_t *from, int64_t to) {
+INLINE void pool_row(const void *x, int is_half, int whole, int64_t first, int64_t w, int64_t c, int64_t kh,
+                     int64_t kw, int64_t ow, void *out, uint8_t *from, int64_t to) {
     for (int64_t ox = 0; ox < ow; ox++, to += c)
         for (int64_t i = 0; i < c; i += LANES) {
-            int64_t left = whole ? LANES : c - i, corner = first + ox * k * c + i;
+            int64_t left = whole ? LANES : c - i, corner = first + ox * kw * c + i;
             vec best = load(x, corner, is_half, left);
             mask winner = {0};
-            for (int32_t j = 1; j < k * k; j++) {
-                vec v = load(x, corner + (j / k * w + j % k) * c, is_half, left);
+            for (int32_t j = 1; j < kh * kw; j++) {
+                vec v = load(x, corner + (j / kw * w + j % kw) * c, is_half, left);
                 mask better = v > best;
                 best = blend(better, v, best);
                 winner = (better & ((mask){0} + j)) | (~better & winner);
@@ -196,14 +196,14 @@ INLINE void pool_row(const void *x, int is_half, int whole, int64_t first, int64
         }
 }
 
-/* Max-pooling over k x k windows, [n][h][w][c] -> [n][h/k][w/k][c]; `from` keeps which of the window won (the first). */
-int pool_forward(const void *x, int is_half, int64_t n, int64_t h, int64_t w, int64_t c, int64_t k, void *out,
-                 uint8_t *from, int threads) {
-    int64_t oh = h / k, ow = w / k;
+/* Max-pooling over kh x kw windows, [n][h][w][c] -> [n][h/kh][w/kw][c]; `from` keeps which of the window won (the first). */
+int pool_forward(const void *x, int is_half, int64_t n, int64_t h, int64_t w, int64_t c, int64_t kh, int64_t kw,
+                 void *out, uint8_t *from, int threads) {
+    int64_t oh = h / kh, ow = w / kw;
     TEAM for (int64_t task; (task = take(&counter)) < n * oh;) {
-        int64_t first = (task / oh * h + task % oh * k) * w * c, to = task * ow * c;
-        if (is_half && k == 2 && c % LANES == 0) pool_row(x, 1, 1, first, w, c, 2, ow, out, from, to); /* faster */
-        else pool_row(x, is_half, 0, first, w, c, k, ow, out, from, to);
+        int64_t first = (task / oh * h + task % oh * kh) * w * c, to = task * ow * c;
+        if (is_half && kh == 2 && kw == 2 && c % LANES == 0) pool_row(x, 1, 1, first, w, c, 2, 2, ow, out, from, to); /* faster */
+        else pool_row(x, is_half, 0, first, w, c, kh, kw, ow, out, from, to);
     }
     return failed;
 }
@@ -211,28 +211,28 @@ int pool_forward(const void *x, int is_half, int64_t n, int64_t h, int64_t w, in
 /* One row of windows: each gradient goes to the pixel that won, the others get 0. With explicit vectors, because GCC 12
  * makes wrong code for AVX-512 of a plain loop over 32 channels or more. */
 INLINE void unpool_row(const void *grad, const uint8_t *from, int is_half, int whole, int64_t at, int64_t w, int64_t c,
-                       int64_t k, int64_t ow, void *out, int64_t first) {
+                       int64_t kh, int64_t kw, int64_t ow, void *out, int64_t first) {
     for (int64_t ox = 0; ox < ow; ox++, at += c)
         for (int64_t i = 0; i < c; i += LANES) {
-            int64_t left = whole ? LANES : c - i, corner = first + ox * k * c + i;
+            int64_t left = whole ? LANES : c - i, corner = first + ox * kw * c + i;
             vec g = load(grad, at + i, is_half, left);
             mask winner = load_bytes(from + at + i, left);
-            for (int32_t j = 0; j < k * k; j++)
-                store(out, corner + (j / k * w + j % k) * c, is_half, left, blend(winner == j, g, splat(0.f)));
+            for (int32_t j = 0; j < kh * kw; j++)
+                store(out, corner + (j / kw * w + j % kw) * c, is_half, left, blend(winner == j, g, splat(0.f)));
         }
 }
 
 int pool_backward(const void *grad, const uint8_t *from, int is_half, int64_t n, int64_t h, int64_t w, int64_t c,
-                  int64_t k, void *out, int threads) {
-    int64_t oh = h / k, ow = w / k, size = is_half ? sizeof(half) : sizeof(float), rows = (h + k - 1) / k;
+                  int64_t kh, int64_t kw, void *out, int threads) {
+    int64_t oh = h / kh, ow = w / kw, size = is_half ? sizeof(half) : sizeof(float), rows = (h + kh - 1) / kh;
     TEAM for (int64_t task; (task = take(&counter)) < n * rows;) {
         int64_t image = task / rows, y = task % rows;
-        int64_t first = (image * h + y * k) * w * c, at = (image * oh + y) * ow * c;
-        int64_t high = h - y * k < k ? h - y * k : k;
-        if (y == oh || ow * k < w) clear_bytes((char *)out + first * size, high * w * c * size); /* not in a window */
+        int64_t first = (image * h + y * kh) * w * c, at = (image * oh + y) * ow * c;
+        int64_t high = minimum(h - y * kh, kh);
+        if (y == oh || ow * kw < w) clear_bytes((char *)out + first * size, high * w * c * size); /* not in a window */
         if (y == oh) continue;
-        if (is_half && k == 2 && c % LANES == 0) unpool_row(grad, from, 1, 1, at, w, c, 2, ow, out, first); /* faster */
-        else unpool_row(grad, from, is_half, 0, at, w, c, k, ow, out, first);
+        if (is_half && kh == 2 && kw == 2 && c % LANES == 0) unpool_row(grad, from, 1, 1, at, w, c, 2, 2, ow, out, first); /* faster */
+        else unpool_row(grad, from, is_half, 0, at, w, c, kh, kw, ow, out, first);
     }
     return failed;
 }

@@ -1,6 +1,6 @@
 /* Multi-step leaky integrate-and-fire neurons: all time steps of a block of neurons while it is in the cache. Maps are
  * [steps][pixels][channels]. */
-#include "default_neuron.h"
+#include "layer.h"
 
 int64_t neuron_tasks(int64_t pixels, int64_t c) { return (pixels + block_pixels(c) - 1) / block_pixels(c); }
 
@@ -141,20 +141,14 @@ INLINE void backward(const neuron *n, const void *grad, const void *membrane, vo
         }
 }
 
-#define BACKWARD(NAME, CONSTANT)                                                                                 \
-    SEPARATE void NAME(const neuron *n, const half *grad, const half *membrane, half *grad_current, float *sums, \
-                       int32_t *nonzeros, int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end,  \
-                       float *state, float *total) {                                                             \
-        backward_default(n, grad, NULL, membrane, grad_current, CONSTANT, sums, nonzeros, steps, pixels, c, begin, \
-                         end, state, total);                                                                     \
-    }
-BACKWARD(backward_stepwise, 0)
-BACKWARD(backward_constant, 1)
-
 int neuron_backward(const neuron *n, const void *grad, const void *membrane, void *grad_current, int is_half,
                     int constant, const void *current, const float *more, float *total, float *sums, int32_t *nonzeros,
                     int64_t steps, int64_t pixels, int64_t c, int threads) {
     int64_t block = block_pixels(c), tasks = neuron_tasks(pixels, c), size = block * (c + LANES);
+    if (has_single_spikes(n, is_half, c) && !total) {
+        const spike_gradients maps = {grad, membrane, current, grad_current, nonzeros, steps, pixels, c, constant, 0, NULL, NULL};
+        return single_spike_backward(n, &maps, sums, threads);
+    }
     const both given = {more, total}, *uses = total ? &given : NULL;
     TEAM {
         float *state = scratch(2 * size * sizeof(float)), *sum = scratch(2 * (c + LANES) * sizeof(float));
@@ -164,24 +158,13 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
             neuron k = *n;
             memset(sum, 0, 2 * (c + LANES) * sizeof(float));
             int usual = is_default(&k); /* faster for the common cases */
-            if (usual && is_half && c % LANES == 0 && !current && !uses) {
-                (constant ? backward_constant : backward_stepwise)(
-                    &k, grad, membrane, grad_current, sum, nonzeros, steps, pixels, c, begin, end, state, state + size);
-            } else if (usual && is_half) {
+            if (usual && is_half) {
                 k.reset = HARD, k.detach = 1, k.surrogate = TRIANGLE;
                 backward(&k, grad, membrane, grad_current, 1, constant, current, uses, sum, nonzeros, steps, pixels,
                          c, begin, end, state, state + size);
             } else if (usual) {
                 k.reset = HARD, k.detach = 1, k.surrogate = TRIANGLE;
                 backward(&k, grad, membrane, grad_current, 0, constant, current, uses, sum, nonzeros, steps, pixels,
-                         c, begin, end, state, state + size);
-            } else if (k.reset == SOFT && k.max_spikes == 1 && k.detach && k.surrogate == TRIANGLE && is_half && current) {
-                k.reset = SOFT, k.max_spikes = 1, k.detach = 1, k.surrogate = TRIANGLE;
-                backward(&k, grad, membrane, grad_current, 1, constant, current, uses, sum, nonzeros, steps, pixels,
-                         c, begin, end, state, state + size);
-            } else if (k.reset == SOFT && k.max_spikes == 1 && k.surrogate == TRIANGLE && is_half && current && !uses) {
-                k.reset = SOFT, k.max_spikes = 1, k.detach = 0, k.surrogate = TRIANGLE;
-                backward(&k, grad, membrane, grad_current, 1, constant, current, NULL, sum, nonzeros, steps, pixels,
                          c, begin, end, state, state + size);
             } else if (fires_several(&k)) {
                 backward(&k, grad, membrane, grad_current, is_half, constant, current, uses, sum, nonzeros, steps, pixels,

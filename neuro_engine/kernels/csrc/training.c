@@ -3,10 +3,10 @@
 
 #include <time.h>
 
-enum { LAYER, MAX_POOL, FLATTEN, READOUT, MEAN_POOL, JOIN_STEPS, SHORTCUT, CONCATENATE };
+enum { LAYER, MAX_POOL, FLATTEN, READOUT, MEAN_POOL, JOIN_STEPS, SHORTCUT, CONCATENATE, DROPOUT, OUTPUT };
 enum { NO_NORM, WEIGHT_NORM, BATCH_NORM };
 /* A layer's tensors. With a batch norm, gain and bias are gamma and beta. */
-enum { WEIGHT, GAIN, BIAS, LEAK, THRESHOLD, RECURRENT, RUNNING_MEAN, RUNNING_VARIANCE, TENSORS };
+enum { WEIGHT, GAIN, BIAS, LEAK, THRESHOLD, RECURRENT, RUNNING_MEAN, RUNNING_VARIANCE, MASK, TENSORS };
 
 /* Matches `TrainingStage` in native/training.py. A stage without weights has only `l.forward` and `l.is_half`.
  *
@@ -14,9 +14,13 @@ enum { WEIGHT, GAIN, BIAS, LEAK, THRESHOLD, RECURRENT, RUNNING_MEAN, RUNNING_VAR
  * neurons: its output is its current, as floats. Map 0 is the chain's input, and map k + 1 is the output of stage k.
  *
  * A fork is a main branch that begins with a layer, a side branch without weights that reads the same map, and a stage
- * that concatenates their features. That stage's skip is the output of the main branch, which comes first. */
+ * that concatenates their features. That stage's skip is the output of the main branch, which comes first.
+ *
+ * The last stage is a readout, or it puts out the spikes of the layer before it. */
 typedef struct {
     int64_t kind, norm, has_state; /* with more state than a membrane, `s` describes the neurons */
+    int64_t each_step;             /* its batch norm has the statistics of each time step */
+    int64_t averages_steps;        /* the running statistics then move once, towards the mean of all steps */
     layer l, loop;                 /* the latter is the recurrent synapse, from the second step on */
     sequence s;
     double scatter_limits[2][2];   /* densities of spikes and of values below which WG follows events; by synapse */
@@ -35,12 +39,13 @@ typedef struct {
     int32_t *counts, *graded;
 } operands;
 
-/* What FP keeps of a stage. A pool's winners are its `membrane`, which first holds the bits of a pooled layer. */
+/* What FP keeps of a stage. A pool's winners are its `membrane`, which first holds the bits of a pooled layer. The
+ * factors of a dropout are its `current`. */
 typedef struct {
     operands synapse, loop;
     void *out, *membrane, *current;
     float *adapted, *learned, *standardised; /* the last two are [2][channels] */
-    double *statistics;                      /* mean and inverse deviation [2][channels] */
+    double *statistics;                      /* mean and inverse deviation [groups][2][channels] */
     int is_packed;                           /* the pool before it writes the bits and counts of its input */
 } record;
 
@@ -49,8 +54,9 @@ typedef struct {
     void *maps[2], *stored, *rows, *sums;
     void *bypass;                    /* the gradient that goes around the body of a block */
     void *main_branch, *side_branch; /* in a fork: the gradient of the first's output, and of the second's input */
-    float *wide[2], *weight, *factors;
-    double *totals;
+    float *wide[2], *weight;
+    float *factors; /* of a batch norm, [groups][3][channels] */
+    double *totals; /* [groups][2][channels] */
     int32_t *nonzeros;
     int64_t *wg_ns; /* the time of WG is added to it; or NULL */
     int threads;
@@ -63,15 +69,24 @@ INLINE float *find(const stage *s, float *const *all, int which) {
     return s->places[which] < 0 ? NULL : all[s->places[which]];
 }
 
+/* A batch norm has its own statistics for each group of pixels. */
+INLINE int64_t count_groups(const stage *s) { return s->each_step ? s->l.steps : 1; }
+
 /* True if the current before the neurons or the norm is kept as floats. */
 INLINE int has_wide_current(const stage *s) { return s->has_state || s->kind == SHORTCUT; }
 
 /* True if pooled.c runs the stage's neurons together with the next stage. */
 INLINE int is_pooled(const stage *s) {
-    if (s->kind != LAYER || s[1].kind != MAX_POOL || s->has_state || s->norm == BATCH_NORM || s->skip >= 0) return 0;
+    if (s->kind != LAYER || s[1].kind != MAX_POOL || s->has_state || s->skip >= 0) return 0;
     const geometry *pool = &s[1].l.forward;
-    return s->l.is_half && is_default(&s->l.neuron) && pool->kh == 2 && pool->c % UNIT == 0 && pool->h % 2 == 0 &&
-           pool->w % 2 == 0;
+    return s->l.is_half && !fires_several(&s->l.neuron) && pool->kw == 2 && pool->c % UNIT == 0 &&
+           pool->h % pool->kh == 0 && pool->w % 2 == 0;
+}
+
+/* True if the stage writes its current, or the gradient of that, to `wide`. */
+INLINE int uses_wide(const stage *s) {
+    if (s->kind == READOUT || has_wide_current(s)) return 1;
+    return s->norm == BATCH_NORM ? s->each_step && !is_pooled(s) : s->skip >= 0;
 }
 
 /* A map that a layer reads. */
@@ -99,22 +114,30 @@ static operands reserve_operands(uintptr_t *end, const layer *l) {
 /* Divides two blocks of memory, and moves their addresses to their ends. */
 static workspace lay_out(const stage *stages, int64_t count, uintptr_t *kept, uintptr_t *shared, record *records) {
     int64_t values = 0, pixels = 0, channels = 0, weights = 0, rows = 0, bypass = 0, size = value_bytes(&stages->l);
-    int64_t main_branch = 0, side_branch = 0;
+    int64_t main_branch = 0, side_branch = 0, currents = 0, wide = 0, sums = 0;
     for (const stage *s = stages; s < stages + count; s++) {
         const geometry *g = &s->l.forward;
         int64_t places = count_outputs(g) * maximum(1, s->l.repeats), outputs = places * g->oc;
         record *r = records + (s - stages);
-        values = maximum(values, outputs), pixels = maximum(pixels, places), channels = maximum(channels, g->oc);
+        if (!is_pooled(s)) values = maximum(values, outputs);
         *r = (record){0};
         if (s->opens_block) bypass = maximum(bypass, count_inputs(g) * g->c);
         if (s->skip >= 0) bypass = maximum(bypass, outputs);
         if (s->opens_side_branch) side_branch = maximum(side_branch, count_inputs(g) * g->c);
         if (s->kind == CONCATENATE) main_branch = maximum(main_branch, outputs);
         if (s->kind == SHORTCUT) r->out = reserve(kept, outputs * sizeof(float));
-        else if (s->has_state || (s->kind != READOUT && (has_weights(s + 1) || s[1].opens_side_branch)))
+        else if (s->has_state || (s + 1 < stages + count && (has_weights(s + 1) || s[1].opens_side_branch)))
             r->out = reserve(kept, outputs * size);
         if (s->kind == LAYER || s->kind == MAX_POOL) r->membrane = reserve(kept, outputs * (s->kind == LAYER ? size : 1));
+        if (s->kind == DROPOUT) r->current = reserve(kept, outputs * size);
         if (!has_weights(s)) continue;
+        currents = maximum(currents, outputs), pixels = maximum(pixels, places);
+        channels = maximum(channels, count_groups(s) * g->oc);
+        if (uses_wide(s)) wide = maximum(wide, outputs);
+        /* No kernel has more tasks than this in a step, and each has two sums by channel and step, or a count */
+        const int64_t steps = s->l.steps * s->l.repeats, tasks = s->has_state ? sequence_tasks(&s->s) : 0;
+        const int64_t most_tasks = maximum(tasks, places / steps / minimum(block_pixels(g->oc), SUMMED_PIXELS) + 1);
+        sums = maximum(sums, maximum(most_tasks * steps * g->oc, g->n));
         r->synapse = reserve_operands(kept, &s->l);
         r->is_packed = s - stages > 1 && is_pooled(s - 2);
         if (s->places[RECURRENT] >= 0) r->loop = reserve_operands(kept, &s->loop);
@@ -122,14 +145,14 @@ static workspace lay_out(const stage *stages, int64_t count, uintptr_t *kept, ui
         if (s->s.adaptation) r->adapted = reserve(kept, outputs * sizeof(float));
         r->learned = reserve(kept, 2 * g->oc * sizeof(float));
         r->standardised = reserve(kept, 2 * g->oc * sizeof(float));
-        r->statistics = reserve(kept, 2 * g->oc * sizeof(double));
+        r->statistics = reserve(kept, count_groups(s) * 2 * g->oc * sizeof(double));
         weights = maximum(weights, count_weights(g));
         rows = maximum(rows, s->l.chunks * g->kh * g->kw * padded(g->c) * padded(g->oc));
         rows = maximum(rows, s->loop.chunks * g->oc * padded(g->oc));
     }
     workspace w = {0};
     for (int k = 0; k < 2; k++) w.maps[k] = reserve(shared, values * size);
-    w.stored = reserve(shared, values * size);
+    w.stored = reserve(shared, currents * size);
     w.bypass = reserve(shared, bypass * size);
     w.main_branch = reserve(shared, main_branch * size);
     w.side_branch = reserve(shared, side_branch * size);
@@ -138,8 +161,8 @@ static workspace lay_out(const stage *stages, int64_t count, uintptr_t *kept, ui
     w.factors = reserve(shared, 3 * channels * sizeof(float));
     w.totals = reserve(shared, 2 * channels * sizeof(double));
     w.nonzeros = reserve(shared, pixels * sizeof(int32_t));
-    for (int k = 0; k < 2; k++) w.wide[k] = reserve(shared, values * sizeof(float));
-    w.sums = reserve(shared, 2 * values * sizeof(float)); /* a task has at least one pixel */
+    for (int k = 0; k < 2; k++) w.wide[k] = reserve(shared, wide * sizeof(float));
+    w.sums = reserve(shared, 2 * sums * sizeof(float));
     return w;
 }
 
@@ -181,42 +204,61 @@ static geometry as_images(const geometry *g, int64_t steps) {
     return (geometry){steps, g->n / steps, 1, g->c, g->n / steps, 1, g->oc, 1, 1, 1, 0, 0, 0};
 }
 
-/* totals [2][c] = the sum of sums [tasks][2][c]. */
+/* totals [2][c] = the sum of sums [tasks][2][c]. Several groups count as so many more channels. */
 static void add_tasks(const float *sums, int64_t tasks, int64_t c, double *totals) {
     memset(totals, 0, 2 * c * sizeof(double));
     for (int64_t task = 0; task < tasks; task++)
         for (int64_t i = 0; i < 2 * c; i++) totals[i] += sums[task * 2 * c + i];
 }
 
-/* Finds a batch norm's statistics, updates the running ones, and writes scale and shift to the factors. */
-static void normalise(const stage *s, const record *r, int is_half, float *const *all, const workspace *w) {
-    int64_t c = s->l.forward.oc, pixels = count_outputs(&s->l.forward);
+/* Finds a batch norm's statistics in a group, updates the running ones, and writes scale and shift to the factors. */
+static void normalise(const stage *s, const record *r, int64_t group, int is_half, float *const *all, const workspace *w) {
+    const int64_t c = s->l.forward.oc, pixels = count_outputs(&s->l.forward) / count_groups(s);
+    const char *current = (const char *)r->current + group * pixels * c * (is_half ? sizeof(half) : sizeof(float));
     float *running_mean = find(s, all, RUNNING_MEAN), *running_variance = find(s, all, RUNNING_VARIANCE);
-    channel_sums(r->current, is_half, pixels, c, w->sums, w->threads);
+    float *factors = w->factors + group * 3 * c;
+    double *statistics = r->statistics + group * 2 * c;
+    const int64_t moves = s->each_step && !s->averages_steps ? s->l.repeats : 1;
+    const double part = (double)s->momentum / count_groups(s); /* of a group in a mean that grows group by group */
+    const double momentum = s->averages_steps ? part / (1. - s->momentum + (group + 1) * part) : s->momentum;
+    channel_sums(current, is_half, pixels, c, w->sums, w->threads);
     add_tasks(w->sums, (pixels + SUMMED_PIXELS - 1) / SUMMED_PIXELS, c, w->totals);
-    widen(r->current, is_half, 0, c, w->factors); /* what `channel_sums` has subtracted */
+    widen(current, is_half, 0, c, factors); /* what `channel_sums` has subtracted */
     for (int64_t i = 0; i < c; i++) {
         double offset = w->totals[i] / pixels, variance = w->totals[c + i] / pixels - offset * offset;
         variance = variance < 0. ? 0. : variance;
-        double mean = offset + w->factors[i], inverse = 1. / __builtin_sqrt(variance + s->epsilon);
+        double mean = offset + factors[i], inverse = 1. / __builtin_sqrt(variance + s->epsilon);
         double gamma = find(s, all, GAIN)[i] * s->factor;
-        r->statistics[i] = mean, r->statistics[c + i] = inverse;
-        w->factors[i] = (float)(gamma * inverse);
-        w->factors[c + i] = (float)(find(s, all, BIAS)[i] - mean * gamma * inverse);
-        running_mean[i] = (float)(running_mean[i] + s->momentum * (mean - running_mean[i]));
+        statistics[i] = mean, statistics[c + i] = inverse;
+        factors[i] = (float)(gamma * inverse);
+        factors[c + i] = (float)(find(s, all, BIAS)[i] - mean * gamma * inverse);
         variance *= (double)pixels / (pixels - 1);
-        running_variance[i] = (float)(running_variance[i] + s->momentum * (variance - running_variance[i]));
+        for (int64_t k = 0; k < moves; k++) {
+            running_mean[i] = (float)(running_mean[i] + momentum * (mean - running_mean[i]));
+            running_variance[i] = (float)(running_variance[i] + momentum * (variance - running_variance[i]));
+        }
     }
 }
 
 /* out = a layer's current as floats, after the batch norm whose scale and shift are the factors. */
-static void apply_norm(const geometry *g, const float *current, const float *factors, float *out) {
-    const int64_t c = g->oc;
-    for (int64_t p = 0; p < count_outputs(g); p++)
-        for (int64_t i = 0, left = c; left > 0; i += LANES, left -= LANES) {
-            vec scaled = load(current, p * c + i, 0, left) * load(factors, i, 0, left);
-            store(out, p * c + i, 0, left, unfused(scaled) + load(factors, c + i, 0, left));
-        }
+static void apply_norm(const stage *s, map current, const float *factors, float *out) {
+    const int64_t c = s->l.forward.oc, pixels = count_outputs(&s->l.forward) / count_groups(s);
+    for (int64_t group = 0; group < count_groups(s); group++, factors += 3 * c)
+        for (int64_t p = group * pixels; p < (group + 1) * pixels; p++)
+            for (int64_t i = 0, left = c; left > 0; i += LANES, left -= LANES) {
+                vec scaled = load(current.values, p * c + i, current.is_half, left) * load(factors, i, 0, left);
+                store(out, p * c + i, 0, left, unfused(scaled) + load(factors, c + i, 0, left));
+            }
+}
+
+/* out = x times the factors, for so many values. `kept` gets the factors in the type of x, unless it is NULL. */
+static int drop(const void *x, int is_half, map factors, int64_t count, void *kept, void *out) {
+    for (int64_t i = 0; i < count; i += LANES) {
+        vec factor = load(factors.values, i, factors.is_half, count - i);
+        if (kept) store(kept, i, is_half, count - i, factor);
+        store(out, i, is_half, count - i, load(x, i, is_half, count - i) * factor);
+    }
+    return 0;
 }
 
 /* sum += x, for so many values. */
@@ -280,15 +322,19 @@ static int forward_layer(const stage *s, const record *r, const void *x, map ski
 
     if (fires) return 0;
     if (s->kind == READOUT) return integrate(wide, l->neuron.leak, l->neuron.gain, 0, steps, pixels * g->oc, out, 1);
-    if (has_batch_norm) normalise(s, r, current.is_half, all, w);
-    if (has_batch_norm && has_wide_current(s)) apply_norm(g, r->current, w->factors, wide);
+    map before_neurons = {current.values, current.is_half};
+    for (int64_t k = 0; has_batch_norm && k < count_groups(s); k++) normalise(s, r, k, current.is_half, all, w);
+    if (is_pooled(s))
+        return fire_normalised_bits(l, r->current, w->factors, count_groups(s) > 1 ? 3 * g->oc : 0, r->membrane,
+                                    r[1].membrane, numbers + FIRED * steps, threads);
+    if (has_batch_norm && uses_wide(s)) apply_norm(s, before_neurons, w->factors, wide), before_neurons = (map){wide, 0};
     if (s->kind == SHORTCUT) return 0;
     if (s->has_state) return run_sequence(s, r, skip, all, w, numbers, invalid);
     int64_t *fired = w->sums, count = neuron_tasks(pixels, g->oc) * steps;
     memset(fired, 0, count * sizeof(int64_t));
-    int failed = neuron_forward(&l->neuron, current.values, current.is_half, l->repeats > 1,
-                                has_batch_norm ? w->factors : NULL, w->factors + g->oc, skip.values, skip.is_half, out,
-                                r->membrane, is_half, fired, steps, pixels, g->oc, threads);
+    int failed = neuron_forward(&l->neuron, before_neurons.values, before_neurons.is_half, l->repeats > 1,
+                                has_batch_norm && !uses_wide(s) ? w->factors : NULL, w->factors + g->oc, skip.values,
+                                skip.is_half, out, r->membrane, is_half, fired, steps, pixels, g->oc, threads);
     for (int64_t i = 0; i < count; i++) numbers[FIRED * steps + i % steps] += fired[i];
     return failed;
 }
@@ -328,10 +374,10 @@ static int concatenate(const geometry *g, int64_t size, char *first, char *secon
     return 0;
 }
 
-/* input -> the membranes of the last stage, a readout. `numbers` begin as zeros. Each synapse has
+/* input -> the membranes of a readout as floats, or the last spikes. `numbers` begin as zeros. Each synapse has
  * [NUMBERS][steps] of them, and a recurrent one follows that of its stage. *invalid is set where weights are not finite. */
 int train_forward(const stage *stages, int64_t count, float *const *all, const void *input, uintptr_t kept,
-                  uintptr_t shared, float *out, int64_t *numbers, int32_t *invalid, int threads) {
+                  uintptr_t shared, void *out, int64_t *numbers, int32_t *invalid, int threads) {
     record records[count];
     workspace w = lay_out(stages, count, &kept, &shared, records);
     int failed = 0, is_half = (int)stages->l.is_half;
@@ -341,7 +387,7 @@ int train_forward(const stage *stages, int64_t count, float *const *all, const v
         const stage *s = stages + k;
         const geometry *g = &s->l.forward;
         if (s->opens_side_branch) x = records[s->source - 1].out;
-        void *next = s->kind == READOUT ? out : records[k].out ? records[k].out : w.maps[x == w.maps[0]];
+        void *next = k == count - 1 ? out : records[k].out ? records[k].out : w.maps[x == w.maps[0]];
         if (has_weights(s))
             failed = forward_layer(s, records + k, find_map(stages, records, input, s->source).values,
                                    find_map(stages, records, input, s->skip), next, all, &w, numbers + s->first_number,
@@ -351,10 +397,13 @@ int train_forward(const stage *stages, int64_t count, float *const *all, const v
         else if (s->kind == JOIN_STEPS) failed = swap_axes(x, next, g->h, g->n, g->c * value_bytes(&stages->l));
         else if (s->kind == CONCATENATE)
             failed = concatenate(g, value_bytes(&stages->l), records[s->skip - 1].out, (void *)x, next, 0);
+        else if (s->kind == DROPOUT)
+            failed = drop(x, is_half, (map){find(s, all, MASK), 0}, count_inputs(g) * g->c, records[k].current, next);
+        else if (s->kind == OUTPUT) memcpy(next, x, count_inputs(g) * g->c * value_bytes(&stages->l));
         else if (is_pooled(s - 1))
             failed = pool_bits(g, records[k].membrane, next, records[k + 1].synapse.bits, records[k + 1].synapse.counts,
                                threads);
-        else failed = pool_forward(x, is_half, g->n, g->h, g->w, g->c, g->kh, next, records[k].membrane, threads);
+        else failed = pool_forward(x, is_half, g->n, g->h, g->w, g->c, g->kh, g->kw, next, records[k].membrane, threads);
         x = next;
     }
     return failed;
@@ -364,31 +413,35 @@ int train_forward(const stage *stages, int64_t count, float *const *all, const v
  * `grad` that of the current before the norm. */
 static void normalise_backward(const stage *s, const record *r, void *grad, int is_half, float *const *all,
                                float *const *grads, const workspace *w) {
-    int64_t c = s->l.forward.oc, pixels = count_outputs(&s->l.forward);
-    for (int64_t i = 0; i < c; i++) {
-        double mean = r->statistics[i], inverse = r->statistics[c + i], total = w->totals[i];
-        double by_gamma = (w->totals[c + i] - mean * total) * inverse;
-        double a = find(s, all, GAIN)[i] * s->factor * inverse, b = -a * by_gamma * inverse / pixels;
-        find(s, grads, GAIN)[i] = (float)by_gamma * s->factor, find(s, grads, BIAS)[i] = (float)total;
-        w->factors[i] = (float)a, w->factors[c + i] = (float)b;
-        w->factors[2 * c + i] = (float)(-a * total / pixels - b * mean);
+    const int64_t c = s->l.forward.oc, pixels = count_outputs(&s->l.forward) / count_groups(s);
+    float *of_gamma = find(s, grads, GAIN), *of_beta = find(s, grads, BIAS);
+    for (int64_t group = 0; group < count_groups(s); group++) {
+        const double *statistics = r->statistics + group * 2 * c, *totals = w->totals + group * 2 * c;
+        const int64_t first_byte = group * pixels * c * (is_half ? sizeof(half) : sizeof(float));
+        for (int64_t i = 0; i < c; i++) {
+            double mean = statistics[i], inverse = statistics[c + i], total = totals[i];
+            double by_gamma = (totals[c + i] - mean * total) * inverse;
+            double a = find(s, all, GAIN)[i] * s->factor * inverse, b = -a * by_gamma * inverse / pixels;
+            of_gamma[i] = (float)by_gamma * s->factor + (group ? of_gamma[i] : 0.f);
+            of_beta[i] = (float)total + (group ? of_beta[i] : 0.f);
+            w->factors[i] = (float)a, w->factors[c + i] = (float)b;
+            w->factors[2 * c + i] = (float)(-a * total / pixels - b * mean);
+        }
+        norm_backward((char *)grad + first_byte, (const char *)r->current + first_byte, is_half, w->factors, w->factors + c,
+                      w->factors + 2 * c, pixels, c, w->nonzeros + group * pixels, w->threads);
     }
-    norm_backward(grad, r->current, is_half, w->factors, w->factors + c, w->factors + 2 * c, pixels, c, w->nonzeros,
-                  w->threads);
 }
 
-/* `normalise_backward` for a gradient in `wide[0]`, and a current that was kept as floats. */
-static void normalise_wide_backward(const stage *s, const record *r, float *const *all, float *const *grads,
-                                    const workspace *w) {
-    const int64_t c = s->l.forward.oc, count = count_outputs(&s->l.forward) * c;
-    const float *grad = w->wide[0], *current = r->current;
-    double *restrict totals = memset(w->totals, 0, 2 * c * sizeof(double));
-    for (int64_t at = 0; at < count; at += c)
-        for (int64_t i = 0; i < c; i++) {
-            totals[i] += grad[at + i];
-            totals[c + i] += (double)grad[at + i] * current[at + i];
+/* The totals for `normalise_backward`, where the neurons have not found them. */
+static void sum_products(const stage *s, const void *grad, const void *current, int is_half, const workspace *w) {
+    const int64_t c = s->l.forward.oc, pixels = count_outputs(&s->l.forward) / count_groups(s);
+    float *restrict x = w->factors, *restrict y = w->factors + c;
+    double *restrict totals = memset(w->totals, 0, count_groups(s) * 2 * c * sizeof(double));
+    for (int64_t group = 0; group < count_groups(s); group++, totals += 2 * c)
+        for (int64_t p = group * pixels; p < (group + 1) * pixels; p++) {
+            widen(grad, is_half, p * c, c, x), widen(current, is_half, p * c, c, y);
+            for (int64_t i = 0; i < c; i++) totals[i] += x[i], totals[c + i] += (double)x[i] * y[i];
         }
-    normalise_backward(s, r, w->wide[0], 0, all, grads, w);
 }
 
 /* Rounds a gradient [pixels][c] to `stored`, and in place. Counts its non-zeros, and sums it by channel. */
@@ -496,7 +549,7 @@ static int wide_gradient(const stage *s, const record *r, const void *grad, floa
     else if (sequence_gradient(s, r, grad, grads, w, numbers, counting)) return 1;
     for (int64_t i = 0; s->skip >= 0 && i < count; i += LANES)
         store(w->bypass, i, is_half, count - i, load(current, i, 0, count - i));
-    if (s->norm == BATCH_NORM) normalise_wide_backward(s, r, all, grads, w);
+    if (s->norm == BATCH_NORM) sum_products(s, current, r->current, 0, w), normalise_backward(s, r, current, 0, all, grads, w);
     store_gradient(current, is_half, count_outputs(g), g->oc, w);
     return 0;
 }
@@ -508,11 +561,21 @@ static int membrane_gradient(const stage *s, const record *r, const void *grad, 
     const geometry *g = &l->forward;
     const int is_half = (int)l->is_half;
     const int64_t pixels = count_outputs(g) / l->steps;
-    if (is_pooled(s) ? pooled_backward(l, grad, r[1].membrane, r->membrane, w->stored, w->sums, w->nonzeros, w->threads)
-                     : neuron_backward(&l->neuron, grad, r->membrane, w->stored, is_half, l->repeats > 1, r->current, NULL,
-                                       NULL, w->sums, w->nonzeros, l->steps * l->repeats, pixels, g->oc, w->threads))
-        return 1;
-    add_tasks(w->sums, neuron_tasks(pixels, g->oc), g->oc, w->totals);
+    const int64_t steps = l->steps * l->repeats, groups = count_groups(s);
+    if (is_pooled(s) || (groups > 1 && has_single_spikes(&l->neuron, is_half, g->oc))) {
+        const spike_gradients maps = {
+            grad, r->membrane, r->current, w->stored, r->current ? NULL : w->nonzeros, steps, pixels, g->oc,
+            l->repeats > 1, groups > 1, is_pooled(s) ? &s[1].l.forward : NULL, r[1].membrane,
+        };
+        if (single_spike_backward(&l->neuron, &maps, w->sums, w->threads)) return 1;
+        add_tasks(w->sums, neuron_tasks(pixels, g->oc), groups * g->oc, w->totals);
+    } else {
+        if (neuron_backward(&l->neuron, grad, r->membrane, w->stored, is_half, l->repeats > 1, r->current, NULL, NULL,
+                            w->sums, w->nonzeros, steps, pixels, g->oc, w->threads))
+            return 1;
+        if (groups > 1) sum_products(s, w->stored, r->current, is_half, w);
+        else add_tasks(w->sums, neuron_tasks(pixels, g->oc), g->oc, w->totals);
+    }
     if (s->skip >= 0) memcpy(w->bypass, w->stored, count_outputs(g) * g->oc * value_bytes(l));
     if (s->norm == BATCH_NORM) normalise_backward(s, r, w->stored, is_half, all, grads, w);
     return 0;
@@ -558,8 +621,8 @@ static float *share_mean(const layer *l, const float *grad, float *out) {
     return out;
 }
 
-/* The gradient of the readout's membranes, or of their mean -> `grads`, those of the tensors. x, `kept` and `numbers` are
- * those of `train_forward`; only the last changes. */
+/* The gradient of the output, or of the mean of a readout's membranes -> `grads`, those of the tensors. x, `kept` and
+ * `numbers` are those of `train_forward`; only the last changes. */
 int train_backward(const stage *stages, int64_t count, float *const *all, const void *x, uintptr_t kept, uintptr_t shared,
                    const void *grad, int is_mean, float *const *grads, int64_t *numbers, int counting, int64_t *wg_ns,
                    int threads) {
@@ -572,7 +635,7 @@ int train_backward(const stage *stages, int64_t count, float *const *all, const 
     for (int64_t k = count - 1; !failed && k >= 0; k--) {
         const stage *s = stages + k;
         const geometry *g = &s->l.forward;
-        if (k && is_pooled(s - 1)) continue;
+        if (s->kind == OUTPUT || (k && is_pooled(s - 1))) continue;
         void *error = !s->source ? NULL : s->kind == SHORTCUT ? w.bypass : w.maps[grad == w.maps[0]];
         if (s->opens_side_branch) error = w.side_branch, forked_map = s->source;
         if (has_weights(s))
@@ -584,7 +647,9 @@ int train_backward(const stage *stages, int64_t count, float *const *all, const 
         else if (s->kind == JOIN_STEPS) failed = swap_axes(grad, error, g->n, g->h, g->c * value_bytes(&stages->l));
         else if (s->kind == CONCATENATE)
             failed = concatenate(g, value_bytes(&stages->l), w.main_branch, error, (void *)grad, 1);
-        else failed = pool_backward(grad, records[k].membrane, is_half, g->n, g->h, g->w, g->c, g->kh, error, threads);
+        else if (s->kind == DROPOUT)
+            failed = drop(grad, is_half, (map){records[k].current, is_half}, count_inputs(g) * g->c, NULL, error);
+        else failed = pool_backward(grad, records[k].membrane, is_half, g->n, g->h, g->w, g->c, g->kh, g->kw, error, threads);
         if (s->kind != SHORTCUT) grad = s->opens_side_branch ? w.main_branch : error;
         if (k == forked_map) /* in the order in which autograd adds */
             add_map(s->opens_block ? w.bypass : error, is_half, (map){w.side_branch, is_half}, count_inputs(g) * g->c);

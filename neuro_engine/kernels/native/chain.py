@@ -35,6 +35,10 @@ class StageKind(IntEnum):
     """The current of a layer, which the last neurons of a residual block receive. Only in training."""
     CONCATENATE = 7
     """The features of both branches of a fork, side by side. Only in training."""
+    DROPOUT = 8
+    """Only in training."""
+    OUTPUT = 9
+    """Puts out the spikes of a last layer that fires. Only in training."""
 
 
 class ChainStage(ctypes.Structure):
@@ -88,7 +92,7 @@ def arrange_recurrent(weight: Tensor) -> Tensor:
 
 
 class KernelChain:
-    """Stages that each take the output of the one before, begin with weights, and end with a readout.
+    """Stages that each take the output of the one before, and begin and end with weights.
 
     Raises:
         ValueError: if they do not.
@@ -99,8 +103,9 @@ class KernelChain:
         inputs = [g.n * g.h * g.w * g.c for g in geometries]
         outputs = [max(s.repeats, 1) * g.n * g.oh * g.ow * g.oc for s, g in zip(stages, geometries, strict=True)]
         self._weighted = [stage for stage in stages if stage.kind in (StageKind.LAYER, StageKind.READOUT)]
-        if inputs[1:] != outputs[:-1] or (stages[0].kind, stages[-1].kind) != (StageKind.LAYER, StageKind.READOUT):
-            raise ValueError(f"stages: expected a chain from a layer to a readout, got maps of {inputs} and {outputs}")
+        ends_with_weights = stages[-1].kind in (StageKind.LAYER, StageKind.READOUT)
+        if inputs[1:] != outputs[:-1] or stages[0].kind != StageKind.LAYER or not ends_with_weights:
+            raise ValueError(f"stages: expected a chain from a layer to a layer, got maps of {inputs} and {outputs}")
         for g in geometries:
             check_offsets(g)
         readout = stages[-1].neurons
@@ -111,6 +116,7 @@ class KernelChain:
         self._membranes = torch.empty(readout.steps, readout.pixels, readout.c, dtype=torch.float32, device="cpu")
         self._mean = self._membranes[0]  # torch allocates sooner by an example than by a shape
         self._repeats = stages[0].repeats > 1
+        self._fires = stages[-1].kind == StageKind.LAYER
         self._input_size = (readout.steps, readout.pixels), inputs[0] * stages[0].repeats
         self._readable_form: object = None
         self._tasks = geometries[0].n * geometries[0].oh
@@ -137,13 +143,16 @@ class KernelChain:
         Args:
             x: the input (T, B, C, ...). If the first stage repeats its input, only the first step is read.
             weights: from this chain's `bind`.
-            mean: True for the mean over time (B, O).
+            mean: True for the mean of a readout over time (B, O).
 
         Returns:
-            The membranes of the readout (T, B, O), and `NUMBERS_PER_STEP` times T numbers for each stage with weights.
+            The membranes of the readout or the last spikes (T, B, O), and `NUMBERS_PER_STEP` times T numbers for each
+            stage with weights.
         """
         if weights.chain is not self or not x.is_cpu:
             raise ValueError("expected an input on the CPU, and this chain's weights")
+        if mean and self._fires:
+            raise ValueError("mean: expected a chain that ends with a readout")
         if (x.shape, x.stride(), x.dtype) != self._readable_form:
             x = self._make_readable(x)
         out = torch.empty_like(self._mean if mean else self._membranes)
@@ -152,7 +161,7 @@ class KernelChain:
             kernel("run_chain"), self._stages, self._count, weights.addresses, address(x), self._most_values, mean,
             address(out), numbers, tasks=self._tasks,
         )  # fmt: skip
-        return out, numbers[:]
+        return out.to(self._dtype) if self._fires else out, numbers[:]
 
     def _make_readable(self, x: Tensor) -> Tensor:
         """The input in float32, in torch's usual order and without gaps. A form that needs no copy is remembered."""

@@ -31,7 +31,7 @@ def pool_forward(x: Tensor, k: int) -> tuple[Tensor, Tensor]:
     pooled = (*images, c, h // k, w // k)
     out, winner = empty_maps(pooled, 2, x.dtype), empty_maps(pooled, 2, torch.uint8)
     call(
-        kernel("pool_forward"), address(x), x.dtype == torch.float16, n, h, w, c, k,
+        kernel("pool_forward"), address(x), x.dtype == torch.float16, n, h, w, c, k, k,
         address(out), address(winner), tasks=n * (h // k),
     )  # fmt: skip
     return out, winner
@@ -50,7 +50,7 @@ def pool_backward(grad: Tensor, winner: Tensor, shape: Sequence[int], k: int) ->
     out, n = empty_maps(tuple(shape), 2, grad.dtype), math.prod(images)
     call(
         kernel("pool_backward"), address(grad), address(winner), grad.dtype == torch.float16, n, h,
-        w, c, k, address(out), tasks=n * h,
+        w, c, k, k, address(out), tasks=n * h,
     )  # fmt: skip
     return out
 

@@ -19,6 +19,8 @@ from neuro_engine.kernels.native.sequence import SequenceStruct
 
 TENSORS = ("weight", "gain", "bias", "leak", "threshold", "recurrent", "running_mean", "running_variance")
 """What a layer may have. With a batch norm, gain and bias are gamma and beta."""
+MASK = len(TENSORS)
+"""The slot of a dropout's factors, which are in the order of its map."""
 LEARNED = 6
 """So many of the first of these have gradients."""
 NO_NORM, WEIGHT_NORM, BATCH_NORM = range(3)
@@ -32,14 +34,14 @@ class TrainingStage(ctypes.Structure):
     """See `stage` in csrc/training.c. The window of a pool is the kernel of its geometry."""
 
     _fields_ = (
-        *((name, ctypes.c_int64) for name in ("kind", "norm", "has_state")),
+        *((name, ctypes.c_int64) for name in ("kind", "norm", "has_state", "each_step", "averages_steps")),
         ("layer", LayerStruct),
         ("loop", LayerStruct),
         ("sequence", SequenceStruct),
         ("scatter_limits", ctypes.c_double * 4),
         *((name, ctypes.c_float) for name in ("factor", "momentum", "epsilon")),
         ("leaks", ctypes.c_int64),
-        ("places", ctypes.c_int64 * len(TENSORS)),
+        ("places", ctypes.c_int64 * (MASK + 1)),
         *((name, ctypes.c_int64) for name in ("source", "skip", "opens_block", "opens_side_branch", "first_number")),
     )
 
@@ -56,16 +58,16 @@ class SynapseCounts(NamedTuple):
 
 
 class ForwardPass(NamedTuple):
-    """The membranes of the readout (T, B, O), what BP and WG need, and the numbers for `read_counts`."""
+    """The readout's membranes or the last spikes (T, B, O), what BP and WG need, and the numbers for `read_counts`."""
 
-    membrane: Tensor
+    output: Tensor
     input: Tensor
     record: Tensor
     numbers: list[int]
 
 
 class TrainingChain:
-    """Stages from a layer to a readout. Each takes the output of the one before, except in a block or a fork.
+    """Stages from a layer to a readout or an output. Each reads the one before, except in a block or a fork.
 
     Args:
         stages: the stages. What their addresses point at must outlive this object.
@@ -88,6 +90,7 @@ class TrainingChain:
         self._learned = sum(place >= 0 for stage in stages for place in stage.places[:LEARNED])
         self._strides = [torch.empty(shape, device="meta").stride() for shape in shapes[: self._learned]]
         self._output_shape = stages[-1].layer.steps, geometries[-1].n // stages[-1].layer.steps, geometries[-1].oc
+        self._output_dtype = torch.float32 if stages[-1].kind == StageKind.READOUT else dtype
         self._new_numbers = ctypes.c_int64 * _place_numbers(self._stages)
         self._new_addresses = ctypes.c_void_p * len(shapes)
         self._values = sum(outputs) + sum(map(math.prod, shapes))
@@ -105,7 +108,7 @@ class TrainingChain:
         g, x = self._first, check_map("input", x.to(self._dtype))
         check_shape("input", x.shape, g.n, g.c, g.h, g.w)
         record, shared = buffers.empty(self._record_shape, torch.uint8), buffers.empty(self._shared_shape, torch.uint8)
-        out = torch.empty(self._output_shape, dtype=torch.float32, device="cpu")
+        out = torch.empty(self._output_shape, dtype=self._output_dtype, device="cpu")
         numbers, invalid = self._new_numbers(), ctypes.c_int32(0)
         call(
             kernel("train_forward"), self._stages, self._count, addresses,
@@ -119,9 +122,9 @@ class TrainingChain:
     ) -> tuple[list[Tensor], list[int]]:
         """BP and WG: the gradients of `learned`, and all numbers of the step.
 
-        `grad` is the gradient of the membranes (T, B, O), or of their mean over time (B, O).
+        `grad` is the gradient of the output (T, B, O), or of a readout's mean over time (B, O).
         """
-        is_mean = grad.shape == self._output_shape[1:]
+        is_mean = grad.shape == self._output_shape[1:] and self._stages[-1].kind == StageKind.READOUT
         if not (is_mean or grad.shape == self._output_shape) or done.record.shape != self._record_shape:
             raise ValueError(f"gradient: expected {self._output_shape} of this chain's pass, got {tuple(grad.shape)}")
         if (addresses := self._point(learned, self._learned)) is None:
@@ -136,7 +139,7 @@ class TrainingChain:
         numbers[:] = done.numbers  # type: ignore[assignment]
         call(
             kernel("train_backward"), self._stages, self._count, addresses,
-            address(done.input), address(done.record), address(shared), pointer("gradient", grad, torch.float32),
+            address(done.input), address(done.record), address(shared), pointer("gradient", grad, self._output_dtype),
             is_mean, self._new_addresses(*[x.data_ptr() for x in grads]), numbers, counting, self.wg_ns,
             tasks=self._values // _VALUES_OF_TASK,
         )  # fmt: skip
@@ -180,9 +183,9 @@ def _check_maps(stages: Sequence[TrainingStage], outputs: list[int]) -> None:
     if (
         not all(fit)
         or stages[0].kind not in (StageKind.LAYER, StageKind.SHORTCUT)
-        or stages[-1].kind != StageKind.READOUT
+        or stages[-1].kind not in (StageKind.READOUT, StageKind.OUTPUT)
     ):
-        raise ValueError(f"stages: expected a chain from a layer to a readout, got maps of {inputs} and {outputs}")
+        raise ValueError(f"stages: expected a chain from a layer to an output, got maps of {inputs} and {outputs}")
 
 
 def is_readable(x: Tensor) -> bool:

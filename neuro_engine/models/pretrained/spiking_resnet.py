@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_engine_module
+from neuro_engine.chain_modules import is_changed
 from neuro_engine.engines.storage import widen
 from neuro_engine.layers import Chain, Current, MaxPool2d, follow
 from neuro_engine.layers.current import count_current
@@ -16,7 +17,6 @@ from neuro_engine.models.pretrained.layout import BlockLayout, ConvLayout
 from neuro_engine.models.pretrained.relu_resnet import STEM_POOL, halve_maps
 from neuro_engine.models.pretrained.stages import Wiring, run_stages
 from neuro_engine.network import SpikingNetwork
-from neuro_engine.plain_chain import is_changed
 
 INPUT_STEP, INPUT_LIMIT = 1 / 64, 4.0
 """The first layer takes multiples of the step up to the limit, so that its sums are exact. The step is about one level

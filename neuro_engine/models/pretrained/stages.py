@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.modules.module import _global_forward_hooks, _global_forward_pre_hooks
 
+from neuro_engine.chain_modules import is_changed
 from neuro_engine.engines.forward import LayerSpec, count_neuron, count_synapse
 from neuro_engine.engines.operand import Operand
 from neuro_engine.geometry import Geometry
@@ -26,7 +27,6 @@ from neuro_engine.kernels.native.integer import IntegerNetwork, MapFormat, Opera
 from neuro_engine.layers import Chain, Current, MaxPool2d
 from neuro_engine.layers.current import count_current
 from neuro_engine.models.pretrained.convolution import ConvertedConv2d, IntegerConv2d
-from neuro_engine.plain_chain import is_changed
 from neuro_engine.precision import FP16, FP32, Precision
 from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.synapse import ConvSynapse

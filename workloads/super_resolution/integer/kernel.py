@@ -9,6 +9,7 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
+from neuro_engine.chain_modules import is_changed
 from neuro_engine.engines.prepared import hash_memory, view_memory
 from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.kernels.native.integer import (
@@ -21,7 +22,6 @@ from neuro_engine.kernels.native.integer import (
 from neuro_engine.kernels.native.residual import ConvTensors
 from neuro_engine.models.pretrained.stages import NeedsLayersError, StepRecorder
 from neuro_engine.models.pretrained.trained_steps import TrainedConvs
-from neuro_engine.plain_chain import is_changed
 from workloads.super_resolution.integer.graph import INPUT, ConvGraph, GraphConv, SignedConv
 
 _MAX_WEIGHT = 3640

@@ -6,7 +6,7 @@ import weakref
 
 import pytest
 import torch
-from support.random_chains import draw_chain
+from support.random_chains import draw_chain, draw_converted
 from torch.nn.utils import prune
 
 from neuro_engine import layers
@@ -282,3 +282,21 @@ def test_a_large_batch_in_parts_gives_the_outputs_and_counts_of_the_whole(mean):
     assert (predict_batch(network, x) > wanted).all()
     network.register_forward_hook(lambda *seen: 0 * seen[2])
     assert not predict_batch(network, x).any()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(24))
+@torch.no_grad()
+def test_a_converted_network_in_parts_gives_the_outputs_and_counts_of_its_layers(seed, monkeypatch):
+    network, x = draw_converted(seed)
+    network.set_precision(("fp16", "fp32")[seed % 2])
+    network(x)  # moves the running statistics
+    ours, theirs = Trace(), Trace()
+    with network.eval().recording(ours):
+        few = predict_at_once(network.layers, x[:, :3])
+    with network.recording(theirs):
+        assert torch.equal(few, network.layers(x[:, :3]))
+    assert list(ours) == list(theirs)
+    wanted = network.layers(x)
+    monkeypatch.setattr(layers.Chain, "forward", None)
+    assert torch.equal(predict_batch(network, x), wanted)

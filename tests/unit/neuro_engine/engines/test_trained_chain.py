@@ -11,12 +11,14 @@ from dataclasses import replace
 import pytest
 import torch
 import torch.nn.functional as F
+from support.random_chains import draw_converted
 
 from neuro_engine import layers
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.kernels import native
 from neuro_engine.layers.shaping import JoinSteps
+from neuro_engine.layers.step_norm import StepBatchNorm
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF, alif
 from neuro_engine.precision import FP32
@@ -178,10 +180,14 @@ def one_by_one(network):
 
 
 def run_passes(network, x, trace):
+    torch.manual_seed(0)  # of the dropouts
     with network.recording(trace):
         output = network(x)
         weights = torch.randn(output.shape, generator=torch.Generator().manual_seed(0))
-        return output, [*torch.autograd.grad(output, list(network.parameters()), 64 * weights), *network.buffers()]
+        return output, [
+            *torch.autograd.grad(output, list(network.parameters()), 64 * weights),
+            *network.buffers(),
+        ]
 
 
 @pytest.mark.slow
@@ -219,8 +225,49 @@ def test_neurons_with_their_pool_give_the_bits_of_the_layers(seed, monkeypatch):
     assert 0 < ours.spike_rate("conv2") < 1
 
 
+def assert_similar(found, wanted, tolerance):
+    scale = max(float(x.abs().max()) for x in wanted[1])
+    torch.testing.assert_close(found[0], wanted[0])
+    torch.testing.assert_close(found[1], wanted[1], rtol=0, atol=scale * tolerance)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(60))
+def test_converted_networks_have_the_results_and_counts_of_the_layers(seed, monkeypatch):
+    monkeypatch.setenv("NEUROFED_CROSSOVER", "2")
+    # In fp16, the layers round a current once more if each step has its own statistics, which flips single spikes
+    network, x = draw_converted(seed) if seed % 2 else draw_converted(seed, ("batch", "none"))
+    network.set_precision(("fp16", "fp32")[seed % 2])
+    ours, theirs = Trace(), Trace()
+    assert train_at_once(copy.deepcopy(network).layers, x) is not None
+    wanted = run_passes(other := one_by_one(network), x, theirs)
+    assert_similar(run_passes(network, x, ours), wanted, (2e-3, 1e-4)[seed % 2])
+    torch.testing.assert_close(list(network.buffers()), list(other.buffers()), rtol=1e-3, atol=1e-3)
+    assert [row for row in ours if row[1] is Engine.FP] == [row for row in theirs if row[1] is Engine.FP]
+    for name, engine, count in theirs:  # the last bit decides whether a gradient is 0
+        assert ours.count(name, engine).dense_ops == count.dense_ops
+        assert ours.count(name, engine).executed_ops == pytest.approx(count.executed_ops, rel=0.02)
+
+
+@pytest.mark.parametrize("channels", [16, 48, 5])
+@pytest.mark.parametrize("pool", [layers.MaxPool2d(2), layers.MaxPool2d(1)], ids=["pooled", "alone"])
+def test_the_statistics_of_each_step_give_the_gradients_of_fp32(channels, pool):
+    """The steps have very different statistics. Few spikes flip in fp16, because the current is exact."""
+    torch.manual_seed(0)
+    options = {"norm": lambda outputs, _: StepBatchNorm(outputs), "neuron": LIF(reset="none"), "surrogate": atan()}
+    conv = layers.SpikingConv2d(2, channels, 3, 1, 1, **options)
+    conv.weight.data = torch.randint(-8, 9, conv.weight.shape) / 8
+    x = (torch.rand(3, 4, 2, 4, 6) < torch.tensor([0.2, 0.5, 0.9]).view(3, 1, 1, 1, 1)).float()
+    readout = layers.Readout(channels * 24 // pool.kernel_size**2, 3)
+    network = SpikingNetwork({"conv": conv, "pool": pool, "flatten": layers.Flatten(), "readout": readout})
+    wanted = run_passes(one_by_one(network), x, None)[1]
+    network.set_precision("fp16")
+    for found, expected in zip(run_passes(network, x, None)[1], wanted, strict=True):
+        assert (found - expected).norm() <= 0.05 * expected.norm()
+
+
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.parametrize("draw", [draw_network, draw_blocks, draw_fork, draw_pooled])
+@pytest.mark.parametrize("draw", [draw_network, draw_blocks, draw_fork, draw_pooled, draw_converted])
 def test_bits_depend_neither_on_threads_nor_on_counting(draw, seed, monkeypatch):
     monkeypatch.setattr("neuro_engine.kernels.native.training._VALUES_OF_TASK", 1)
     (network, x), before, results = draw(seed), torch.get_num_threads(), []
