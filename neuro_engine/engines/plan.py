@@ -34,10 +34,11 @@ def plan_synapse(synapse: Synapse, input_shape: torch.Size, weight_shape: torch.
     """The plan for inputs (N, C, ...) and weights of these shapes."""
     output_shape = synapse.output_shape(input_shape, weight_shape)
     g = _geometry(synapse, input_shape, output_shape, weight_shape[2:])
+    reversed_maps = g.n, g.oh, g.ow, g.oc, g.h, g.w, g.c
     return SynapsePlan(
         output_shape,
         g,
-        Geometry(g.n, g.oh, g.ow, g.oc, g.h, g.w, g.c, g.kh, g.kw, g.stride, g.padding, 1 - g.transposed, g.more_above),
+        Geometry(*reversed_maps, g.kh, g.kw, g.stride, g.padding, 1 - g.transposed, g.more_above, is_backward=True),
         synapse.dense_ops(input_shape, weight_shape),
         synapse.forward_partners(input_shape, weight_shape),
         synapse.backward_partners(input_shape, weight_shape),

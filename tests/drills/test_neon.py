@@ -36,7 +36,7 @@ def test_neon_gives_the_same_bits_with_and_without_its_dot_product(tmp_path, mon
     subprocess.run([COMPILER, "-O1", "-rdynamic", SUPPORT / "emulated_kernels.c", "-o", runner], check=True)
     backbone.write_bytes(tiny_backbone())
     *expected, _ = compute_digests("kernel_bits.py", backbone)
-    assert len(expected) == 293
+    assert len(expected) == 295
     for cpu, instructions in (("cortex-a72", "plain"), ("neoverse-n1", "dot")):  # as in a Raspberry Pi 4 and 5
         command = EMULATOR, "-L", "/usr/aarch64-linux-gnu", "-cpu", cpu, runner, library
         assert compute_digests("emulated_kernels.py", backbone, *command) == [*expected, instructions]

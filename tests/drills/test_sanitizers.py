@@ -23,6 +23,7 @@ TEST_FILES = (
     "tests/unit/neuro_engine/engines/test_prediction.py",
     "tests/unit/neuro_engine/engines/test_trained_chain.py",
     "tests/unit/neuro_engine/kernels/test_dense_tiles.py",
+    "tests/unit/neuro_engine/kernels/test_winograd.py",
     "tests/unit/neuro_engine/meter/test_counts.py",
     "tests/unit/neuro_engine/models/test_trained_stages.py",
     "tests/unit/neuro_engine/test_precision.py",

@@ -18,6 +18,7 @@ from random_stages import draw_stages
 from neuro_engine import layers
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.function import run_layer
+from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.engines.sequence import run_sequence
 from neuro_engine.kernels import native
 from neuro_engine.kernels.integer_check import choose_instructions, draw_example
@@ -173,6 +174,21 @@ def _train_graph(seed, width):
     return [output, *(p.grad for p in network.parameters())], repr(list(trace))
 
 
+def _winograd(draw, *, as_bits):
+    """BP and WG of a dense layer. Its first channels are so sparse that some sums have no term."""
+
+    def draw_halves(*shape):
+        values = draw.uniform(-1, 1, shape)
+        values[:, :3] *= draw.random_sample(values[:, :3].shape) < 0.02
+        return torch.from_numpy(values.astype(np.float16))
+
+    x, weight, grad = draw_halves(2, 80, 13, 18), draw_halves(48, 80, 3, 3), draw_halves(2, 48, 13, 18)
+    plan = plan_synapse(ConvSynapse(1, 1), x.shape, weight.shape)
+    error = native.gather(grad, weight, None, plan.backward, x.shape, torch.float16, transposed=True)
+    source = native.pack((x != 0).half())[0] if as_bits else x
+    return [error, native.scatter(source, grad, plan.forward, weight.shape)], ""
+
+
 def main():
     torch.set_num_threads(1)
     assert native.library() is not None, native.unavailable_reason()
@@ -201,6 +217,8 @@ def main():
         _print_digest(number, *_fine_tune(number))
     for number, width in enumerate((20, 64)):
         _print_digest(number, *_train_graph(number, width))
+    for number, as_bits in enumerate((False, True)):
+        _print_digest(number, *_winograd(np.random.RandomState(number), as_bits=as_bits))
     images = torch.from_numpy(np.random.RandomState(0).uniform(-2, 2, (1, 2, 3, 40, 40)).astype(np.float32))
     for number, (channels, max_spikes) in enumerate(itertools.product((3, 134), (31, 127, 255))):
         network, x, operands = draw_example(number, (2, 3, 21, 30), channels, max_spikes, dot=True)

@@ -9,10 +9,10 @@ enum { BITS, FLOATS, HALVES };
 
 /* A convolution's geometry: the map that is read ("source") has h x w pixels of c channels, the map that is walked over
  * ("target") has oh x ow. A pixel of the target meets the source at target * stride + tap - padding; where transposed,
- * at those source pixels whose own taps meet the target. Rows have `more_above` added to their padding. Matches
- * `Geometry` in native/events.py. */
+ * at those source pixels whose own taps meet the target. Rows have `more_above` added to their padding. With
+ * `is_backward`, the source is a gradient of BP. Matches `Geometry` in native/events.py. */
 typedef struct {
-    int64_t n, h, w, c, oh, ow, oc, kh, kw, stride, padding, transposed, more_above;
+    int64_t n, h, w, c, oh, ow, oc, kh, kw, stride, padding, transposed, more_above, is_backward;
 } geometry;
 
 /* Where a place of the target meets an axis of the source through a tap, or -1. */

@@ -36,6 +36,8 @@ INLINE void multiply_groups(int group, const float *x, const int32_t *starts, in
         int64_t column = 0;
         for (; LANES == 16 && column + 4 * LANES <= width; column += 4 * LANES)
             multiply_tile(group, 4, from, terms, count, rows + column, width, add, to, column);
+        for (; LANES == 16 && column + 3 * LANES <= width; column += 3 * LANES)
+            multiply_tile(group, 3, from, terms, count, rows + column, width, add, to, column);
         for (; LANES == 16 && column + 2 * LANES <= width; column += 2 * LANES)
             multiply_tile(group, 2, from, terms, count, rows + column, width, add, to, column);
         for (; column < width; column += UNIT)

@@ -1,6 +1,6 @@
 /* Event-driven synapses: FP and BP gather rows of weights at the events, WG scatters gradients to them. A panel of rows
  * fits a first-level cache, and a sum stays in registers. */
-#include "kernels.h"
+#include "winograd.h"
 
 enum { SHORTEST_RUN = 8, LONGEST_RUN = 256 }; /* pixels of a task of FP and BP, the latter over all steps */
 
@@ -308,32 +308,28 @@ void finish_block(const geometry *g, const target *to, int64_t step, int64_t beg
     }
 }
 
-/* FP and BP: for each target pixel, the sum over taps and events of value * weight[tap][channel]. A task is a run of
- * pixels at all steps, so that their current stays in a cache for the neurons. With `apart`, different threads may finish
- * the blocks of a pixel's channels. Returns 0, or 1 where memory ran out. */
-int gather_blocks(const geometry *g, int kind, const void *source, weights w, const target *to, int apart, int threads) {
-    if (kind != BITS && is_narrow(g)) return narrow_gather(g, source, kind == HALVES, w, to, threads);
-    if (kind != BITS && can_spread(g, to)) return spread(g, source, kind == HALVES, w, to, threads);
+/* `gather_blocks` by following the events. A task is a run of pixels at all steps, so that their current stays in a cache
+ * for the neurons. */
+static int gather_events(const events *e, weights w, const target *to, int apart, int threads) {
+    const geometry *g = e->g;
     int64_t steps = to->steps, pixels = g->n / steps * g->oh * g->ow;
     /* Each run reads all weights of its channels. So with few pixels, threads divide the channels first */
     const int is_small = threads > 1 && steps * pixels < 4 * threads * LONGEST_RUN;
     const int64_t parts = apart && is_small ? maximum(1, words(g->oc)) : 1;
     const int64_t share = threads > 1 ? minimum(pixels, pixels * parts / (4 * threads)) : pixels;
     const int64_t run = maximum(SHORTEST_RUN, minimum(LONGEST_RUN / steps, share));
-    events e;
-    int open = events_open(&e, g, kind, source, threads);
     TEAM {
         fields f = {0};
         float *acc = scratch(((steps + 1) * run + PANEL + 1) * BLOCK * sizeof(float));
         float *state = acc + steps * run * BLOCK, *rows = state + run * BLOCK;
-        failed = !open || !acc || !fields_open(&f, &e, steps * run);
+        failed = !acc || !fields_open(&f, e, steps * run);
         for (int64_t task; !failed && (task = take(&counter)) / parts * run < pixels;) {
             int64_t begin = task / parts * run, count = minimum(run, pixels - begin), units;
             for (int64_t t = 0; t < steps; t++)
-                fields_fill(&f, &e, t * pixels + begin, t * pixels + begin + count, t * count);
+                fields_fill(&f, e, t * pixels + begin, t * pixels + begin + count, t * count);
             for (int64_t column = task % parts * BLOCK; column < g->oc; column += parts * BLOCK) {
                 units = block_units(g->oc - column);
-                sum_block(&e, &f, steps * count, w, column, units, rows, acc);
+                sum_block(e, &f, steps * count, w, column, units, rows, acc);
                 for (int64_t t = 0; t < steps; t++)
                     finish_block(g, to, t, begin, count, acc + t * count * units * UNIT, units * UNIT, column, state);
             }
@@ -341,6 +337,19 @@ int gather_blocks(const geometry *g, int kind, const void *source, weights w, co
         fields_close(&f);
         free(acc);
     }
+    return failed;
+}
+
+/* FP and BP: for each target pixel, the sum over taps and events of value * weight[tap][channel]. With `apart`, different
+ * threads may finish the blocks of a pixel's channels. Returns 0, or 1 where memory ran out. */
+int gather_blocks(const geometry *g, int kind, const void *source, weights w, const target *to, int apart, int threads) {
+    if (kind != BITS && is_narrow(g)) return narrow_gather(g, source, kind == HALVES, w, to, threads);
+    if (kind != BITS && can_spread(g, to)) return spread(g, source, kind == HALVES, w, to, threads);
+    events e;
+    const int failed = !events_open(&e, g, kind, source, threads) ||
+                       (g->is_backward && w.is_half && to->is_half && suits_winograd(&e)
+                            ? winograd_gather(&e, w.rows, to, threads)
+                            : gather_events(&e, w, to, apart, threads));
     events_close(&e);
     return failed;
 }
@@ -429,20 +438,15 @@ INLINE void copy_values(const events *e, panel at, const int32_t *met, int64_t p
     }
 }
 
-/* partial[chunk][block][taps * c][width] = sum over the target pixels of a chunk of gradient x event. A task is one
- * block of output channels in one chunk: the order of additions depends only on the shape, not on the number of
- * threads. */
-int synapse_scatter(const geometry *g, int kind, const void *source, const void *grad, int is_half, float *partial,
-                    int64_t chunks, int threads) {
-    if (kind != BITS && is_narrow(g))
-        return narrow_scatter(g, source, kind == HALVES, grad, is_half, partial, chunks, threads);
+/* `synapse_scatter` by following the events. A task is one block of output channels in one chunk. */
+static int scatter_events(const events *e, const void *grad, int is_half, float *partial, int64_t chunks, int threads) {
+    const geometry *g = e->g;
+    const int kind = e->kind;
     int64_t rows = g->kh * g->kw * g->c, pixels = g->n * g->oh * g->ow, blocks = (g->oc + BLOCK - 1) / BLOCK;
-    events e;
-    int open = events_open(&e, g, kind, source, threads);
     TEAM {
         fields f = {0};
         float *gradient = scratch((64 + 1) * BLOCK * sizeof(float));
-        failed = !open || !fields_open(&f, &e, 64) || !gradient;
+        failed = !fields_open(&f, e, 64) || !gradient;
         for (int64_t task; !failed && (task = take(&counter)) < chunks * blocks;) {
             int64_t chunk = task / blocks, column = task % blocks * BLOCK;
             int64_t units = block_units(g->oc - column), width = units * UNIT;
@@ -452,13 +456,13 @@ int synapse_scatter(const geometry *g, int kind, const void *source, const void 
             memset(gradient + 64 * width, 0, width * sizeof(float));
             for (; begin < end; begin += 64) {
                 int64_t count = minimum(end - begin, 64);
-                fields_fill(&f, &e, begin, begin + count, 0);
+                fields_fill(&f, e, begin, begin + count, 0);
                 uint64_t live = read_gradient(g, grad, is_half, width, column, begin, count, gradient);
                 for (int64_t k = 0; k < f.panels; k++) {
-                    panel at = panel_at(&e, k);
+                    panel at = panel_at(e, k);
                     _Alignas(64) float copied[64 * PANEL];
-                    if (kind == HALVES) copy_values(&e, at, f.met + at.tap * 64, count, 1, copied);
-                    if (kind == FLOATS) copy_values(&e, at, f.met + at.tap * 64, count, 0, copied);
+                    if (kind == HALVES) copy_values(e, at, f.met + at.tap * 64, count, 1, copied);
+                    if (kind == FLOATS) copy_values(e, at, f.met + at.tap * 64, count, 0, copied);
                     const values of = {copied, 0, 0, NULL};
                     union {
                         quad quads[16];
@@ -472,6 +476,20 @@ int synapse_scatter(const geometry *g, int kind, const void *source, const void 
         fields_close(&f);
         free(gradient);
     }
+    return failed;
+}
+
+/* partial[chunk][block][taps * c][width] = sum over the target pixels of a chunk of gradient x event. The order of
+ * additions does not depend on the number of threads. */
+int synapse_scatter(const geometry *g, int kind, const void *source, const void *grad, int is_half, float *partial,
+                    int64_t chunks, int threads) {
+    if (kind != BITS && is_narrow(g))
+        return narrow_scatter(g, source, kind == HALVES, grad, is_half, partial, chunks, threads);
+    events e;
+    const int failed = !events_open(&e, g, kind, source, threads) ||
+                       (is_half && !g->transposed && suits_winograd(&e)
+                            ? winograd_scatter(&e, grad, partial, chunks, threads)
+                            : scatter_events(&e, grad, is_half, partial, chunks, threads));
     events_close(&e);
     return failed;
 }

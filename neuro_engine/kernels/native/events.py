@@ -22,9 +22,9 @@ _ROWS, _MAX_ROWS, _MAX_CHANNELS, _GROUP = 1024, 64, 4, 6  # as in csrc
 class Geometry(ctypes.Structure):
     """How the positions of two maps are connected: see `geometry` in csrc/events.h."""
 
-    _fields_ = tuple(
-        (name, ctypes.c_int64)
-        for name in ("n", "h", "w", "c", "oh", "ow", "oc", "kh", "kw", "stride", "padding", "transposed", "more_above")
+    _fields_ = (
+        *((name, ctypes.c_int64) for name in ("n", "h", "w", "c", "oh", "ow", "oc", "kh", "kw", "stride", "padding")),
+        *((name, ctypes.c_int64) for name in ("transposed", "more_above", "is_backward")),
     )
     n: int
     h: int
@@ -39,6 +39,7 @@ class Geometry(ctypes.Structure):
     padding: int
     transposed: int
     more_above: int
+    is_backward: int
 
     @property
     def has_few_rows(self) -> bool:

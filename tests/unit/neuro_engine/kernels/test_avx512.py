@@ -54,5 +54,5 @@ def test_sixteen_lanes_give_the_bits_of_eight(tmp_path):
         assert count, f"{name} no longer has {pattern}"
         (wide / name).write_text(text)
     *expected, instructions = compute_digests(build.SOURCES, tmp_path / "8.so")
-    assert (len(expected), instructions) == (290, "plain")
+    assert (len(expected), instructions) == (292, "plain")
     assert compute_digests(wide, tmp_path / "16.so") == [*expected, "dot"]
