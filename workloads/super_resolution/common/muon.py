@@ -5,9 +5,10 @@ Torch's own takes no convolutions, and computes in bfloat16, which most CPUs emu
 
 from __future__ import annotations
 
+import functools
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Any
 
 import torch
@@ -15,29 +16,27 @@ from torch import Tensor
 
 _MOMENTUM, _ITERATIONS = 0.9, 5
 _QUINTIC = 3.4445, -4.7750, 2.0315
-_BATCH = 8
-"""So many weights of one shape are orthogonalised together. More would not fit the cache."""
+_BATCH = 12
+"""So many Gram matrices of one size are iterated together. More would not fit the cache."""
 _STEP_RMS = 0.2
 """Root mean square of a step at a learning rate of 1. Adam's is about the same, so both can share a rate."""
+_MIN_NORM = 1e-18
 
 
-def orthogonalize(matrix: Tensor) -> Tensor:
-    """Matrices (..., M, N) with the same singular vectors and singular values near 1, by Newton-Schulz iterations.
+def _find_factors(gram: Tensor) -> Tensor:
+    """From the Gram matrices (B, M, M) of matrices X, the factors F with which F X has singular values near 1.
 
-    Each iteration multiplies by a polynomial of the Gram matrix. That is small, so the factors are multiplied first.
+    Each Newton-Schulz iteration multiplies X by a polynomial of its Gram matrix. That is small, so the polynomials are
+    multiplied first.
     """
-    if matrix.shape[-2] > matrix.shape[-1]:
-        return orthogonalize(matrix.mT).mT
-    x = matrix.reshape(-1, *matrix.shape[-2:])
-    x = x / torch.linalg.vector_norm(x, dim=(1, 2), keepdim=True).clamp_min(1e-20)
-    gram = x @ x.mT
+    inverse_norm = gram.diagonal(dim1=1, dim2=2).sum(1).clamp_min_(_MIN_NORM**2).rsqrt_().view(-1, 1, 1)
+    gram = gram * inverse_norm.square()
     product = factor = _evaluate_quintic(gram)
     for _ in range(_ITERATIONS - 1):
-        gram = factor @ gram @ factor
+        gram = factor.bmm(gram).bmm(factor)
         factor = _evaluate_quintic(gram)
-        product = factor @ product
-    orthogonal: Tensor = product @ x
-    return orthogonal.view(matrix.shape)
+        product = factor.bmm(product)
+    return product.mul_(inverse_norm)
 
 
 def _evaluate_quintic(gram: Tensor) -> Tensor:
@@ -45,6 +44,19 @@ def _evaluate_quintic(gram: Tensor) -> Tensor:
     factor = torch.baddbmm(gram, gram, gram, beta=b, alpha=c)
     factor.diagonal(dim1=1, dim2=2).add_(a)
     return factor
+
+
+@functools.cache
+def _find_vector_length() -> float:
+    """The singular value that the iterations give a matrix of one row."""
+    return float(_find_factors(torch.ones(1, 1, 1, dtype=torch.float64, device="cpu")))
+
+
+def _as_wide_matrix(x: Tensor) -> Tensor:
+    """A row for each output, or the transpose if that has fewer rows. It is a view if `x` is contiguous."""
+    matrix = x.flatten(1)
+    rows, columns = matrix.shape
+    return matrix if rows <= columns else matrix.mT
 
 
 class Muon(torch.optim.Optimizer):
@@ -57,26 +69,43 @@ class Muon(torch.optim.Optimizer):
     def step(self) -> None:  # type: ignore[override]
         """Change all weights that have a gradient."""
         for group in self.param_groups:
-            by_shape: dict[torch.Size, list[Tensor]] = defaultdict(list)
+            rate, kept = group["lr"] * _STEP_RMS, 1 - group["lr"] * group["weight_decay"]
+            by_side: dict[int, list[Tensor]] = defaultdict(list)
             for weight in group["params"]:
                 if weight.grad is not None:
-                    by_shape[weight.shape].append(weight)
-            for weights in by_shape.values():
+                    rows = weight.shape[0]
+                    by_side[min(rows, weight.numel() // rows)].append(weight)
+            if vectors := by_side.pop(1, None):
+                self._update_vectors(vectors, rate, kept)
+            for side, weights in by_side.items():
                 for first in range(0, len(weights), _BATCH):
-                    self._update(weights[first : first + _BATCH], group["lr"], group["weight_decay"])
+                    self._update_matrices(weights[first : first + _BATCH], side, rate, kept)
 
-    def _update(self, weights: Sequence[Tensor], lr: float, weight_decay: float) -> None:
-        """The weights have one shape."""
-        directions = weights[0].new_empty(len(weights), *weights[0].shape)
-        for weight, direction in zip(weights, directions, strict=True):
-            assert weight.grad is not None
-            if not self.state[weight]:
-                self.state[weight]["momentum"] = torch.zeros_like(weight)
-            mean = self.state[weight]["momentum"].lerp_(weight.grad, 1 - _MOMENTUM)
-            torch.lerp(weight.grad, mean, _MOMENTUM, out=direction)
-        changes = orthogonalize(directions.view(len(weights), len(weights[0]), -1))
-        length = lr * _STEP_RMS * math.sqrt(max(changes.shape[1:]))
-        for weight, change in zip(weights, changes, strict=True):
-            if weight_decay:
-                weight.mul_(1 - lr * weight_decay)
-            weight.sub_(change.reshape(weight.shape), alpha=length)
+    def _advance(self, weight: Tensor) -> Tensor:
+        """Add the gradient to a weight's momentum. Returns Nesterov's direction."""
+        grad, state = weight.grad, self.state[weight]
+        assert grad is not None
+        if not state:
+            state["momentum"] = torch.zeros_like(weight)
+        return grad.lerp(state["momentum"].lerp_(grad, 1 - _MOMENTUM), _MOMENTUM)
+
+    def _update_vectors(self, vectors: list[Tensor], rate: float, kept: float) -> None:
+        directions = [self._advance(vector) for vector in vectors]
+        norms = torch.stack(torch._foreach_norm(directions)).clamp_min_(_MIN_NORM).unbind()
+        lengths = [-rate * _find_vector_length() * math.sqrt(vector.numel()) for vector in vectors]
+        if kept != 1:
+            torch._foreach_mul_(vectors, kept)
+        torch._foreach_addcdiv_(vectors, directions, norms, lengths)
+
+    def _update_matrices(self, weights: list[Tensor], side: int, rate: float, kept: float) -> None:
+        """Their Gram matrices have one side. Each direction is multiplied while it is in the cache."""
+        grams = weights[0].new_empty(len(weights), side, side)
+        directions = []
+        for weight, gram in zip(weights, grams.unbind(), strict=True):
+            directions.append(direction := _as_wide_matrix(self._advance(weight)))
+            torch.mm(direction, direction.mT, out=gram)
+        for weight, factor, direction in zip(weights, _find_factors(grams).unbind(), directions, strict=True):
+            changed = weight.contiguous()
+            _as_wide_matrix(changed).addmm_(factor, direction, beta=kept, alpha=-rate * math.sqrt(direction.shape[1]))
+            if changed is not weight:
+                weight.copy_(changed)

@@ -9,7 +9,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 import torch
 import torch.nn.functional as F
@@ -68,6 +67,10 @@ class ConvertedConv(GraphConv):
     """Its parameters are a change of the converted weights, in units of the deviations of its inputs and outputs.
 
     The change acts on centred inputs. Otherwise each step would shift the output by the inputs' resting counts.
+
+    Attributes:
+        tap_gains: the unit of each weight's change.
+        centring: an output's parameters times this cancel its shift: in its bias, or in each tap of a resting channel.
     """
 
     base_weight: Tensor
@@ -75,7 +78,7 @@ class ConvertedConv(GraphConv):
     input_gain: Tensor
     output_gain: Tensor
     tap_gains: Tensor
-    tap_means: Tensor
+    centring: Tensor
 
     def __init__(self, name: str, node: ConvNode, tensors: Mapping[str, Tensor]) -> None:
         super().__init__(node)
@@ -87,45 +90,23 @@ class ConvertedConv(GraphConv):
             if (tensor.shape, tensor.dtype) != (model.shape, torch.float32) or not tensor.isfinite().all():
                 raise ValueError(f"{name}.{key}: expected finite values {tuple(model.shape)} in float32")
             self.register_buffer(key, tensor, persistent=False)
-        self.hold_for_each_tap("tap_gains", self.input_gain)
-        self.hold_for_each_tap("tap_means", self.input_mean)
-        self.reads_resting_channel = has_resting_channel(node.sources[-1].map)
+        self._reads_resting_channel = has_resting_channel(node.sources[-1].map)
+        self.hold_for_each_tap("tap_gains", self.output_gain.view(-1, 1, 1, 1) * self.input_gain)
+        centring = -(self.input_gain * self.input_mean).flatten()
+        if self._reads_resting_channel:  # unlike a bias, it is missing where the padding is
+            self.tap_gains[:, -1] = 0
+            centring = torch.kron(centring[:, None] / RESTING_SPIKES, torch.eye(node.side**2))
+        else:
+            centring = centring.repeat_interleave(node.side**2)
+        self.register_buffer("centring", centring, persistent=False)
 
     def synapse_weights(self) -> tuple[Tensor, Tensor]:
-        weight, bias = _ChangeFunction.apply(self, self.weight, self.bias)  # type: ignore[no-untyped-call]
-        return weight, bias
-
-
-class _ChangeFunction(torch.autograd.Function):
-    """Adds a layer's parameters to its converted weights. Autograd would keep and copy several tensors of that size."""
-
-    @staticmethod
-    def forward(ctx: Any, conv: ConvertedConv, weight: Tensor, bias: Tensor) -> tuple[Tensor, Tensor]:
-        ctx.conv = conv
-        change = _compute_gains(conv).mul_(weight)
-        shift = (change * conv.tap_means).sum(1, keepdim=True)
-        bias = (bias * conv.output_gain).add_(conv.base_bias)
-        if conv.reads_resting_channel:  # unlike a bias, it is missing where the padding is
-            change[:, -1:] = shift / -RESTING_SPIKES
+        weight, bias, rows = (self.weight * self.tap_gains).add_(self.base_weight), self.bias, self.weight.flatten(1)
+        if self._reads_resting_channel:
+            weight.flatten(2)[:, -1].addcmul_(rows.mm(self.centring), self.output_gain[:, None])
         else:
-            bias -= shift.sum((1, 2, 3))
-        return change.add_(conv.base_weight), bias
-
-    @staticmethod
-    def backward(ctx: Any, weight_grad: Tensor, bias_grad: Tensor) -> tuple[None, Tensor, Tensor]:
-        conv: ConvertedConv = ctx.conv
-        if conv.reads_resting_channel:
-            change_grad = weight_grad[:, -1:] / -RESTING_SPIKES * conv.tap_means
-            change_grad[:, :-1].add_(weight_grad[:, :-1])
-        else:
-            change_grad = -bias_grad.view(-1, 1, 1, 1) * conv.tap_means
-            change_grad += weight_grad
-        return None, change_grad.mul_(_compute_gains(conv)), bias_grad * conv.output_gain
-
-
-def _compute_gains(conv: ConvertedConv) -> Tensor:
-    """The unit of each weight's change. Computing them is faster than reading them from memory."""
-    return conv.output_gain.view(-1, 1, 1, 1) * conv.tap_gains
+            bias = bias.addmv(rows, self.centring)
+        return weight, (bias * self.output_gain).add_(self.base_bias)
 
 
 @mark_workload_module

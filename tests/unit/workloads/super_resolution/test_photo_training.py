@@ -11,7 +11,7 @@ from support.device import pretend
 
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.__main__ import main, score_method
-from workloads.super_resolution.common.muon import orthogonalize
+from workloads.super_resolution.common.muon import Muon
 from workloads.super_resolution.distilled.distillation import one_step_enlarger
 from workloads.super_resolution.distilled.photo_student import load_student
 from workloads.super_resolution.distilled.teacher import load_teacher
@@ -115,7 +115,10 @@ def test_an_album_keeps_no_pixels_in_memory_and_leaves_no_file(tmp_path):
 @pytest.mark.parametrize("shape", [(8, 40), (40, 8)])
 def test_muon_keeps_the_singular_vectors_and_levels_the_values(shape):
     u, _, v = torch.linalg.svd(torch.randn(shape, generator=torch.Generator().manual_seed(0)), full_matrices=False)
-    found = u.T @ orthogonalize(u * torch.logspace(-2, 0, 8) @ v) @ v.T
+    weight = torch.zeros(shape)
+    weight.grad = u * torch.logspace(-2, 0, 8) @ v
+    Muon([weight], 1.0, 0.0).step()
+    found = u.T @ weight @ v.T / (-0.2 * 40**0.5)
     torch.testing.assert_close(found, found.diag().diag(), atol=1e-4, rtol=0)
     assert 0.6 < found.diag().min() < found.diag().max() < 1.25
 

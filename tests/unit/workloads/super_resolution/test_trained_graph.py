@@ -9,7 +9,7 @@ from neuro_engine.threads import use_threads
 from neuro_engine.trace import Engine, Trace
 from workloads.super_resolution.common.muon import Muon
 from workloads.super_resolution.integer.graph import Channels, ConvNode
-from workloads.super_resolution.integer.imdn import ConvertedConv
+from workloads.super_resolution.integer.imdn import RESTING_SPIKES, ConvertedConv
 from workloads.super_resolution.integer.kernel import train_in_kernel
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="needs the compiled kernels")
@@ -68,19 +68,29 @@ def test_the_layers_get_what_the_kernel_cannot_run(change):
 
 
 @pytest.mark.parametrize("source", ["entry", "block1a"], ids=["with a resting channel", "without"])
-def test_the_gradient_of_converted_weights_is_the_numerical_one(source):
+def test_a_change_of_converted_weights_acts_on_centred_inputs(source):
     torch.manual_seed(0)
     shapes = {"base_weight": (2, 3, 3, 3), "base_bias": (2,), "output_gain": (2,)}
     shapes |= {"input_mean": (3, 1, 1), "input_gain": (3, 1, 1)}
     tensors = {f"conv.{name}": torch.randn(shape) for name, shape in shapes.items()}
-    conv = ConvertedConv("conv", ConvNode((Channels(source, 0, 3),), 2, 3, 127), tensors).double()
-    assert torch.autograd.gradcheck(lambda *_: conv.synapse_weights(), (conv.weight, conv.bias))
+    means, x = tensors["conv.input_mean"], torch.randn(1, 3, 5, 5)
+    if source == "entry":
+        x[:, -1] = means[-1] = RESTING_SPIKES
+        tensors["conv.input_gain"][-1] = 0
+    conv = ConvertedConv("conv", ConvNode((Channels(source, 0, 3),), 2, 3, 127), tensors)
+    for parameter in conv.parameters():
+        torch.nn.init.normal_(parameter)
+    padding = int(source == "entry")  # only a resting channel shows where the border is
+    change = torch.conv2d((x - means) * conv.input_gain, conv.weight, conv.bias, 1, padding)
+    expected = torch.conv2d(x, conv.base_weight, conv.base_bias, 1, padding) + change * conv.output_gain.view(-1, 1, 1)
+    torch.testing.assert_close(torch.conv2d(x, *conv.synapse_weights(), 1, padding), expected, atol=1e-3, rtol=0)
 
 
 def test_muon_changes_each_weight_as_if_it_were_alone():
     torch.manual_seed(0)
-    shapes = [(8, 4, 3, 3)] * 11 + [(40, 3, 1, 1), (8,), (8,)]
+    shapes = [(8, 4, 3, 3)] * 13 + [(8, 20), (40, 3, 1, 1), (8,), (1, 2, 3, 3)]
     together, alone = ([torch.ones(shape) for shape in shapes] for _ in range(2))
+    together[0] = together[0].contiguous(memory_format=torch.channels_last)
     for a, b in zip(together, alone, strict=True):
         a.grad = b.grad = torch.randn(a.shape) * 10 ** torch.empty(()).uniform_(-6, 3)
         Muon([b], 0.1, 0.01).step()
