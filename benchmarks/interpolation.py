@@ -158,8 +158,8 @@ def collect_moments(images: Iterable[Image]) -> torch.Tensor:
     return total
 
 
-def measure_speed(ledger: Ledger, images: Mapping[str, Image]) -> None:
-    """CPU time for each megapixel of the input, and PSNR: for each factor, with a prior, and with weighted encoding."""
+def measure_speed(ledger: Ledger, images: Mapping[str, Image], turns: int) -> None:
+    """The least CPU time for each megapixel of the input, and the PSNR: for each factor, and for two options."""
     prior = Prior.from_moments(collect_moments(image for name, image in images.items() if name not in TIMED))
     setups = {f"x{factor}": partial(interpolate, factor=factor) for factor in (2, 3, 4)} | {
         "x2 with a prior": partial(interpolate, factor=2, prior=prior),
@@ -169,10 +169,13 @@ def measure_speed(ledger: Ledger, images: Mapping[str, Image]) -> None:
     def measure(method: partial[Image], image: Image) -> Row:
         original, known = decimate(image, method.keywords["factor"])
         method(known[:16, :16])  # torch's first calls are slow
-        began_s = time.process_time()
-        result = method(known)
-        spent_s = time.process_time() - began_s
-        return {"pixels": known.size, "s_per_mp": 1e6 * spent_s / known.size, "psnr": psnr(result, original, BORDER)}
+        times_s = []
+        for _ in range(turns):
+            began_s = time.process_time()
+            result = method(known)
+            times_s.append(time.process_time() - began_s)
+        s_per_mp = 1e6 * min(times_s) / known.size
+        return {"pixels": known.size, "s_per_mp": s_per_mp, "psnr": psnr(result, original, BORDER)}
 
     for name, (setup, method) in product(TIMED, setups.items()):
         ledger.once({"part": "speed", "image": name, "setup": setup}, partial(measure, method, images[name]))
@@ -242,7 +245,7 @@ def main(options: argparse.Namespace) -> None:
     images = load(options.images)
     quick = {name: images[name] for name in ("leaves", "house")}
     ledger = Ledger.open(options.keep)
-    measure_speed(ledger, images)
+    measure_speed(ledger, images, 1 if options.quick else 3)
     if options.only_speed:
         finish("interpolation", options, [0], ledger.rows, check_speed(ledger.rows))
         return

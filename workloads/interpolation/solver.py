@@ -7,6 +7,7 @@ numbers. The memory is that of a few images of the result's size and one block o
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import product
 from math import ceil
 
@@ -46,6 +47,17 @@ def patch_sides(factor: int) -> tuple[int, int]:
     return {2: (8, 6), 3: (9, 6), 4: (8, 8)}[factor]
 
 
+@contextmanager
+def _without_buffers() -> Iterator[None]:
+    """NumPy copies an operand through a buffer if its rows are shorter than that. Here this only takes time."""
+    usual = np.setbufsize(256)
+    try:
+        yield
+    finally:
+        np.setbufsize(usual)
+
+
+@_without_buffers()
 def solve(known: Tensor, factor: int, options: Options, prior: Prior | None, progress: Progress) -> Tensor:
     """Interpolate one grey image.
 
