@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any
 from neurofed import metrics
 from neurofed.compat.modules import keep_stored_forward
 from neurofed.errors import CheckpointError, UnknownNameError
-from neurofed.events.log import fold_beginning, read_evaluation
+from neurofed.events.log import fold_beginning, read_evaluation, read_events
 from neurofed.options.compatibility import adds_noise, protects_examples
 from neurofed.options.model_choice import BEST, ModelChoice
 from neurofed.options.plan import read_plan
 from neurofed.privacy.guarantee import describe_guarantee
 from neurofed.storage import frozen_store
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE, MODULE_FILE
-from neurofed.v1.monitor_pb2 import Snapshot
+from neurofed.v1.monitor_pb2 import RoundAggregated, Snapshot
 from server.models.lineage import Lineage, find_model_code
 from server.models.versions import load_version, read_best_round
 from server.rounds.checkpoint import Checkpoint, CheckpointStore
@@ -144,7 +144,15 @@ class StoredRun:
             code_digest=self.find_code(checkpoint).digest,
             class_digest=Lineage.read(run, checkpoint).class_digest or "",
             lacks_local_layers=describe_settings(settings).has_local_layers,
+            analog_inputs=self._read_analog_inputs() if describe_settings(settings).is_users_module else {},
         )
+
+    def _read_analog_inputs(self) -> dict[str, bool]:
+        """For each layer in the step that the first round has described, whether a worker gave it analog values."""
+        rounds = (event.round_aggregated for event in read_events(self._events) if event.HasField("round_aggregated"))
+        step = metrics.parts(next(rounds, RoundAggregated()).train_metrics, metrics.STEP)
+        layers = (name.removesuffix("/place") for name in sorted(step) if name.endswith("/place"))
+        return {layer: bool(step.get(f"{layer}/values")) for layer in layers}
 
     def _read_scores(self, round_number: int) -> dict[str, float]:
         """The finite scores of a round's model. One that is not scored yet has the clips of the round before."""

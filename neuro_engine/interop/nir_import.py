@@ -27,7 +27,15 @@ from neuro_engine.interop.nir_layers import (
     build_spiking_layer,
     convert_stateless,
 )
-from neuro_engine.interop.nir_neuron import FIRING, SILENT, Population, Reset, from_node, has_analog_input
+from neuro_engine.interop.nir_neuron import (
+    FIRING,
+    SILENT,
+    Population,
+    Reset,
+    from_node,
+    is_foreign,
+    restore_analog_inputs,
+)
 from neuro_engine.interop.nir_wiring import inline_subgraphs, read_wiring
 from neuro_engine.layer_names import prefix_errors
 from neuro_engine.layers import (
@@ -48,6 +56,8 @@ from neuro_engine.neuron import LIF
 if TYPE_CHECKING:
     import nir
 
+OVER_TIME = "over_time"
+"""The key of a graph's metadata that says how the network reduces its output over time, see `OverTime`."""
 _LINEAR = ("Linear", "Affine")
 _SYNAPSES = (*_LINEAR, "Conv1d", "Conv2d")
 
@@ -77,16 +87,26 @@ def from_nir(
         with prefix_errors(name):
             importer.visit(name)
     network = importer.network()
+    if how := (getattr(graph, "metadata", None) or {}).get(OVER_TIME):
+        network = _reduce_time(network, how)
     if analog_input:
         network.layers.follow(True)
     return network
+
+
+def _reduce_time(network: SpikingNetwork, how: Any) -> SpikingNetwork:
+    """The network with the last step that its export could only name."""
+    for readout in (layer for layer in network.modules() if isinstance(layer, Readout)):
+        readout.mean = False
+    layers = {name: layer for name, layer in network.layers.items() if not isinstance(layer, OverTime)}
+    return SpikingNetwork({**layers, f"{how}_over_time": OverTime(how)})
 
 
 class _Importer:
     """Builds the layers node by node, and stores which layers feed each of them."""
 
     def __init__(self, graph: Any, dt: float | None, reset: Reset | None) -> None:
-        nodes, edges = add_missing_ports(*inline_subgraphs(graph.nodes, graph.edges))
+        nodes, edges = add_missing_ports(*inline_subgraphs(restore_analog_inputs(graph), graph.edges))
         self.nodes = {name: _with_arrays(node) for name, node in nodes.items()}
         self.dt, self.reset = choose_dt(self.nodes) if dt is None else dt, reset or choose_reset(self.nodes)
         self.recurrent = {neurons: synapse for synapse, neurons in self._find_loops(edges)}
@@ -160,7 +180,7 @@ class _Importer:
             self.add_neurons(name)
         elif kind in _SYNAPSES:
             if kind in _LINEAR and self.is_output(name):
-                integrators = Population(LIF(leak=0.0, reset="none"), None, has_analog_input(node))
+                integrators = Population(LIF(leak=0.0, reset="none"))
                 self.add_layer(name, build_readout(node, integrators), name)
             elif not self.feeds_neurons(name):
                 self.add_layer(name, Current(build_spiking_layer(node, Population(LIF()))), name)
@@ -198,9 +218,8 @@ class _Importer:
     def add_neurons(self, name: str) -> None:
         """Add neurons, together with the synapse before them if nothing else takes its output."""
         node, before, fires = self.nodes[name], self.before[name], self.kind(name) in FIRING
-        population: Population | HeterogeneousNeurons = (read_heterogeneous if is_heterogeneous(node) else from_node)(
-            node, self.dt, self.reset
-        )
+        read = read_heterogeneous if is_heterogeneous(node) and is_foreign(node) else from_node
+        population: Population | HeterogeneousNeurons = read(node, self.dt, self.reset)
         back = self.nodes.get(self.recurrent.get(name, ""))
         synapse = before[0] if len(before) == 1 and self.kind(before[0]) in _SYNAPSES else ""
         if not synapse or not self.feeds_neurons(synapse):

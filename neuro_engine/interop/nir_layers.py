@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -9,7 +10,7 @@ import torch
 from torch import nn
 
 from neuro_engine.interop.nir_heterogeneous import HeterogeneousNeurons
-from neuro_engine.interop.nir_neuron import Population
+from neuro_engine.interop.nir_neuron import Population, has_analog_input
 from neuro_engine.layers import (
     AvgPool2d,
     Chain,
@@ -21,6 +22,7 @@ from neuro_engine.layers import (
     Scale,
     SpikingConv1d,
     SpikingConv2d,
+    SpikingLayer,
     SpikingLinear,
     SpikingRecurrent,
     SumPool2d,
@@ -31,10 +33,14 @@ from neuro_engine.neuron import LIF
 def build_readout(node: Any, population: Population | HeterogeneousNeurons) -> Readout:
     """A linear node at the end of the graph, with integrators. Their gain is multiplied into the weights."""
     neuron, (outputs, inputs) = population.neuron, _weight_shape(node, 2)
-    analog_input = isinstance(population, Population) and population.analog_input
-    layer = Readout(inputs, outputs, leak=neuron.leak, analog_input=analog_input)
+    layer = Readout(inputs, outputs, leak=neuron.leak, analog_input=_takes_values(node, population))
     _set_weights(layer, *_scale_by_gain(node, population, neuron.gain))
     return layer
+
+
+def _takes_values(node: Any, population: Population | HeterogeneousNeurons) -> bool:
+    """Whether the metadata of a synapse, or of its neurons, say that its input is analog."""
+    return has_analog_input(node) or (isinstance(population, Population) and population.analog_input)
 
 
 def _scale_by_gain(node: Any, population: Population | HeterogeneousNeurons, gain: float = 1.0) -> tuple[Any, Any]:
@@ -85,9 +91,9 @@ def _build_threshold(threshold: Any) -> nn.Module:
 
 def build_neurons(population: Population | HeterogeneousNeurons, like: Any, *, fires: bool) -> Neurons:
     """The layer for neurons after a synapse that already has their factors. `like` has their axes."""
-    layer = Neurons(
-        population.neuron, population.surrogate if isinstance(population, Population) else None, fires=fires
-    )
+    surrogate = population.surrogate if isinstance(population, Population) else None
+    layer = Neurons(replace(population.neuron, leak_by_channel=False), surrogate, fires=fires)
+    _set_learned(layer, population, torch.get_default_dtype())
     if isinstance(population, HeterogeneousNeurons) and population.leak is not None:
         layer.leak_logit = _leak_logit(_by_row(population.leak, like), torch.get_default_dtype())
     return layer
@@ -101,6 +107,21 @@ def build_neuron_layer(population: Population | HeterogeneousNeurons, like: Any,
         raise ValueError("a resting potential is only supported directly after a synapse; v_leak must be 0 here")
     scale = Scale(torch.tensor(_by_row(population.factor, like), dtype=torch.get_default_dtype()))
     return Chain({"scale": scale, "neurons": build_neurons(population, like, fires=fires)})
+
+
+def _set_learned(
+    layer: Neurons | SpikingLayer, population: Population | HeterogeneousNeurons, dtype: torch.dtype
+) -> None:
+    """Give a layer the leaks and thresholds that its neurons had learned before the export. They learn no more."""
+    if not isinstance(population, Population):
+        return
+    if population.leaks is not None:
+        layer.leak_logit = None
+    for key, values in (("raw_leak", population.leaks), ("threshold", population.thresholds)):
+        if values is not None:
+            x = torch.tensor(values, dtype=dtype)
+            x = x.unsqueeze(-2) if isinstance(layer, SpikingConv1d) and x.dim() > 1 else x
+            setattr(layer, key, nn.Parameter(x, requires_grad=False))
 
 
 def _leak_logit(leak: Any, dtype: torch.dtype) -> nn.Parameter:
@@ -119,8 +140,9 @@ def build_spiking_layer(
         back: the synapse from the neurons to themselves, or None.
     """
     options: dict[str, Any] = {"norm": "none", "neuron": population.neuron}
+    options["analog_input"] = _takes_values(node, population)
     if isinstance(population, Population):
-        options |= {"surrogate": population.surrogate, "analog_input": population.analog_input}
+        options["surrogate"] = population.surrogate
     layer: SpikingLinear | SpikingConv2d
     if type(node).__name__ in ("Conv1d", "Conv2d"):
         layer = _build_convolution(node, options)
@@ -132,6 +154,7 @@ def build_spiking_layer(
     if isinstance(population, HeterogeneousNeurons) and population.leak is not None:
         layer.leak_logit = _leak_logit(_by_row(population.leak, weight[0]), torch.tensor(weight).dtype)
     _set_weights(layer, weight, bias)
+    _set_learned(layer, population, layer.weight.dtype)
     if isinstance(layer, SpikingRecurrent) and layer.bias is not None:
         weight, bias = _scale_by_gain(back, population)
         shift = population.shift if isinstance(population, HeterogeneousNeurons) else 0.0  # already in the first bias

@@ -13,9 +13,11 @@ A NIR node has no place for the reset, the surrogate and the last bit of the lea
 
 from __future__ import annotations
 
+import copy
 import json
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 import numpy as np
 
@@ -28,6 +30,11 @@ DT = 1e-4
 _METADATA, _ANALOG_INPUT = "neurofed", "neurofed_analog_input"
 _ROUNDING = 1e-6
 """Largest relative error of a time constant that was rounded to float32."""
+_MAX_LEAK = 1 - 1e-7
+"""Among leaks that differ, a leak of 1 is written as this one, so that its time constant is finite."""
+_GainRule = Literal["usual", "one", "own"]
+"""The gain that a node of firing neurons gets. All readers support the "usual" one: r = 1 for a LIF, and else the
+gain 1. For recurrent neurons, and leaks that differ, snnTorch needs the gain "one". Earlier files have their "own"."""
 FIRING, SILENT = ("LIF", "IF", "CubaLIF"), ("LI", "I")
 """Types of the nodes that fire, and of those that do not."""
 Reset = neurons.Reset | Literal["subtract"]
@@ -44,11 +51,15 @@ class Population:
         neuron: the neuron's parameters.
         surrogate: the surrogate gradient of the spike; None if it is not known or the neurons never fire.
         analog_input: True if the synapse takes analog values, not spikes.
+        leaks: if `neuron` has a learned leak, its values as nested lists that broadcast to the neurons.
+        thresholds: likewise.
     """
 
     neuron: LIF
     surrogate: Surrogate | None = None
     analog_input: bool = False
+    leaks: Any = None
+    thresholds: Any = None
 
 
 def check_neuron(neuron: LIF) -> None:
@@ -59,31 +70,35 @@ def check_neuron(neuron: LIF) -> None:
         raise ValueError(f"NIR has no neuron with several spikes in a step, and these fire up to {neuron.max_spikes}")
 
 
-def _node_constants(neuron: LIF, dt: float, fires: bool) -> tuple[str, dict[str, float]]:
-    """The type of the NIR node for a neuron, and the node's constants."""
+def _node_constants(population: Population, dt: float, fires: bool, gain_rule: _GainRule) -> tuple[str, dict[str, Any]]:
+    """The type of the NIR node for some neurons, and the node's constants. These broadcast to its shape."""
+    neuron = population.neuron
     check_neuron(neuron)
-    fired = {"v_threshold": neuron.threshold} if fires else {}
-    if not neuron.synapse_leak and neuron.leak == 1.0:
-        return ("IF" if fires else "I"), {"r": neuron.gain / dt, **fired}
-    if 1.0 in (neuron.leak, neuron.synapse_leak):
+    leak: Any = neuron.leak if population.leaks is None else np.minimum(population.leaks, _MAX_LEAK)
+    threshold: Any = neuron.threshold if population.thresholds is None else np.array(population.thresholds)
+    gain = neuron.gain * (1.0 - leak) if neuron.decay_input else neuron.gain
+    leaks = bool(np.all(leak < 1.0))
+    if fires and neuron.gain > 0 and gain_rule != "own":
+        written = 1.0 - leak if gain_rule == "usual" and leaks and not neuron.synapse_leak else 1.0
+        gain, threshold = written, threshold * written / gain
+    fired = {"v_threshold": threshold} if fires else {}
+    if not (neuron.synapse_leak or leaks):
+        return ("IF" if fires else "I"), {"r": gain / dt, **fired}
+    if not leaks or neuron.synapse_leak == 1.0:
         raise ValueError("NIR has no IF neuron with a synapse_leak: set leak and synapse_leak below 1")
-    tau = dt / (1.0 - neuron.leak)
-    constants = {"r": neuron.gain * tau / dt, "v_leak": 0.0, **fired}
+    tau = dt / (1.0 - leak)
+    constants = {"r": gain * tau / dt, "v_leak": 0.0, **fired}
     if not neuron.synapse_leak:
         return ("LIF" if fires else "LI"), {"tau": tau, **constants}
+    if not fires:
+        raise ValueError("NIR export has no neuron that filters its current and never fires: use spikes as the output")
     tau_syn = dt / (1.0 - neuron.synapse_leak)
     return "CubaLIF", {"tau_mem": tau, "tau_syn": tau_syn, "w_in": tau_syn / dt, **constants}
 
 
-def _with_usual_gain(neuron: LIF, fires: bool) -> LIF:
-    """The neuron with the gain that all readers support: r = 1 for a LIF, and the gain 1 for the others."""
-    if not fires or neuron.gain <= 0:
-        return neuron
-    gain = 1.0 if neuron.synapse_leak or neuron.leak == 1.0 else 1.0 - neuron.leak
-    return replace(neuron, gain=gain, threshold=neuron.threshold * gain / neuron.gain)
-
-
-def to_node(nir: Any, population: Population, shape: tuple[int, ...], dtype: np.dtype[Any], dt: float) -> Any:
+def to_node(
+    nir: Any, population: Population, shape: tuple[int, ...], dtype: np.dtype[Any], dt: float, *, recurs: bool = False
+) -> Any:
     """The NIR node of a population.
 
     Args:
@@ -92,12 +107,13 @@ def to_node(nir: Any, population: Population, shape: tuple[int, ...], dtype: np.
         shape: shape of the population.
         dtype: type of the node's constants.
         dt: duration of a time step in seconds.
+        recurs: whether the neurons get their own spikes.
 
     Raises:
         ValueError: if NIR has no node for such a neuron.
     """
-    fires = population.surrogate is not None
-    kind, constants = _node_constants(_with_usual_gain(population.neuron, fires), dt, fires)
+    gain_rule: _GainRule = "one" if recurs or population.leaks is not None else "usual"
+    kind, constants = _node_constants(population, dt, population.surrogate is not None, gain_rule)
     node = getattr(nir, kind)(**{name: np.full(shape, value, dtype) for name, value in constants.items()})
     node.metadata = {_METADATA: json.dumps(asdict(population))}
     return node
@@ -119,8 +135,7 @@ def from_node(node: Any, dt: float, reset: Reset) -> Population:
     if population is None:
         return Population(_discretise(node, dt, reset))
     fires = type(node).__name__ in FIRING
-    written = _with_usual_gain(population.neuron, fires), population.neuron  # the second in files of earlier versions
-    if not any(_has_constants(node, *_node_constants(neuron, dt, fires)) for neuron in written):
+    if not any(_has_constants(node, *_node_constants(population, dt, fires, rule)) for rule in get_args(_GainRule)):
         raise ValueError(
             f"the node's constants do not match its metadata {_METADATA!r} for dt={dt}: pass the dt with which the "
             f"file was written, or delete the metadata if you changed the constants"
@@ -128,7 +143,7 @@ def from_node(node: Any, dt: float, reset: Reset) -> Population:
     return population
 
 
-def _has_constants(node: Any, kind: str, constants: dict[str, float]) -> bool:
+def _has_constants(node: Any, kind: str, constants: dict[str, Any]) -> bool:
     return kind == type(node).__name__ and all(
         np.allclose(getattr(node, constant), value, rtol=1e-5, atol=0.0) for constant, value in constants.items()
     )
@@ -140,13 +155,28 @@ def is_foreign(node: Any) -> bool:
 
 
 def mark_analog_input(node: Any) -> None:
-    """Note in a synapse that has no neurons that its input is analog values."""
+    """Note in a synapse that its input is analog values."""
     node.metadata = {_ANALOG_INPUT: "true"}
 
 
 def has_analog_input(node: Any) -> bool:
     """Whether a node's metadata say that its input is values, not spikes."""
     return _ANALOG_INPUT in getattr(node, "metadata", {})
+
+
+def list_analog_inputs(nodes: Mapping[str, Any]) -> dict[str, str]:
+    """Metadata for a graph that repeat which of its nodes are marked, because a file keeps none for a Conv2d."""
+    names = [name for name, node in nodes.items() if has_analog_input(node)]
+    return {_ANALOG_INPUT: json.dumps(names)} if names else {}
+
+
+def restore_analog_inputs(graph: Any) -> dict[str, Any]:
+    """The nodes of a graph. Those that its metadata name are replaced by marked copies."""
+    nodes = dict(graph.nodes)
+    for name in nodes.keys() & json.loads((getattr(graph, "metadata", None) or {}).get(_ANALOG_INPUT, "[]")):
+        nodes[name] = copy.copy(nodes[name])
+        mark_analog_input(nodes[name])
+    return nodes
 
 
 def _read_metadata(node: Any) -> Population | None:
@@ -156,7 +186,8 @@ def _read_metadata(node: Any) -> Population | None:
     try:
         metadata = json.loads(text)
         surrogate = None if metadata["surrogate"] is None else Surrogate(**metadata["surrogate"])
-        return Population(LIF(**metadata["neuron"]), surrogate, metadata["analog_input"])
+        learned = metadata.get("leaks"), metadata.get("thresholds")
+        return Population(LIF(**metadata["neuron"]), surrogate, metadata["analog_input"], *learned)
     except (KeyError, TypeError, ValueError) as error:
         raise ValueError(
             f"the metadata {_METADATA!r} are damaged ({error}): {text!r}; delete them to use the node's constants"

@@ -41,7 +41,7 @@ class Current(nn.Module):
     def __init__(self, layer: SpikingLayer) -> None:
         super().__init__()
         self.layer = layer
-        layer.leak_logit = layer.threshold = None
+        layer.leak_logit = layer.raw_leak = layer.threshold = None
 
     def forward(self, x: Tensor) -> Tensor:
         """Compute the current."""

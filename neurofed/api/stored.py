@@ -266,6 +266,7 @@ class Run:
                 f"the checkpoint in {self.folder} does not fit the network that the workload "
                 f"{trained.workload!r} now builds: {error}"
             ) from None
+        trained.set_input_kinds(model)
         return task, model.eval()
 
     def _repr_html_(self) -> str:

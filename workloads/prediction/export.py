@@ -109,6 +109,7 @@ def prepare_export(model: TrainedModel, file_format: str, advice: str = "") -> E
         else:
             network = task.build_model().eval()
             load_state(network, model.weights)
+        model.set_input_kinds(network)
         classes = reading.classes if reading else task.classes
     metadata = {**describe_origin(model), "classes": json.dumps(classes)}
     return ExportedModel(network, described, classes, reading, metadata, predictor)

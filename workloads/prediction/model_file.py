@@ -12,6 +12,7 @@ from typing import Any, Final
 import numpy as np
 
 from neuro_engine.chip import Chip, ChipError
+from neuro_engine.network import SpikingNetwork
 from neurofed.compat.modules import find_stored_forward
 from neurofed.compat.presets import find_earlier_preset
 from neurofed.errors import ConfigError, DataError, UnknownChipError
@@ -68,6 +69,8 @@ class TrainedModel:
         class_digest: of the class names of its sites, if the run only counted the classes. No file gets it, because
             the names could be guessed from it.
         lacks_local_layers: whether `weights` have only the initial values of the layers of `local=`.
+        analog_inputs: for the layers of a user's module, whether they got analog values or spikes in training. Only
+            the sites' examples show this. Empty if the run has not recorded it.
     """
 
     workload: str
@@ -89,6 +92,12 @@ class TrainedModel:
     code_digest: str = ""
     class_digest: str = ""
     lacks_local_layers: bool = False
+    analog_inputs: Mapping[str, bool] = dataclasses.field(default_factory=dict)
+
+    def set_input_kinds(self, network: object) -> None:
+        """Tell the layers of this model's network whether they get spikes or analog values, as in training."""
+        for name, layer in network.engine_layers() if isinstance(network, SpikingNetwork) else ():
+            layer.analog_input = self.analog_inputs.get(name, layer.analog_input)
 
     def require_complete(self) -> None:
         """Raise `ConfigError` if the model would answer with untrained layers."""
@@ -203,6 +212,7 @@ def write(model: TrainedModel, path: Path, *, embed: bool = True) -> None:
         **({} if model.data is None else {"data": model.data}),
         **({} if model.guarantee is None else {"guarantee": dict(model.guarantee)}),
         **({"code_sha256": model.code_digest} if model.code_digest else {}),
+        **({"analog_inputs": dict(model.analog_inputs)} if model.analog_inputs else {}),
     }
     files = {_FILE_PREFIX + name: np.frombuffer(content, np.uint8) for name, content in model.files.items()}
     for name, digest in frozen.list_prediction_digests(settings).items():
@@ -263,6 +273,7 @@ def read(path: Path) -> TrainedModel:
             data=str(metadata["data"]) if "data" in metadata else None,
             guarantee=dict(metadata["guarantee"]) if "guarantee" in metadata else None,
             code_digest=code.digest,
+            analog_inputs={name: bool(flag) for name, flag in metadata.get("analog_inputs", {}).items()},
         )
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise DataError(f"{path}: the model file is damaged ({error!r}); export it again") from None

@@ -18,14 +18,17 @@ import torch
 from torch import Tensor
 
 
-def run_snntorch(file: str, inputs: Tensor) -> Tensor:
-    """Flatten gets NIR's axes in snnTorch, so it must be told of the batch."""
+def run_snntorch(file: str, inputs: Tensor, *, subtracts: bool = False) -> Tensor:
+    """Flatten gets NIR's axes in snnTorch, so it must be told of the batch. NIR has no field for snnTorch's reset."""
     from snntorch.import_nir import import_from_nir
 
     network = import_from_nir(nir.read(file))
     for module in network.modules():
         if isinstance(module, torch.nn.Flatten):
             module.start_dim = 1
+        if subtracts and hasattr(module, "reset_mechanism"):
+            vars(module).update(reset_delay=True, state_function=module._base_sub)
+            setattr(module, "reset_mechanism", "subtract")  # noqa: B010
     return _average_steps(network, inputs)
 
 

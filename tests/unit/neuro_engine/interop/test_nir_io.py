@@ -20,6 +20,7 @@ from neuro_engine.layers import (
     Graph,
     MaxPool2d,
     Neurons,
+    OverTime,
     Readout,
     Residual,
     SpikingConv2d,
@@ -140,8 +141,18 @@ def test_a_learned_leak_with_a_late_reset() -> None:
     network = convolutional("none", neuron).double()
     back, x = from_nir(to_nir(network, (2, 8, 8))), frames(torch.float64)
     torch.testing.assert_close(back(x), network.eval()(x), rtol=1e-12, atol=1e-12)
-    with pytest.raises(ValueError, match="conv1: NIR export needs one leak for all neurons"):
-        to_nir(convolutional("none", replace(neuron, leak_by_channel=True)), (2, 8, 8))
+
+
+@pytest.mark.parametrize("decay_input", [False, True])
+def test_each_channel_keeps_its_learned_leak(decay_input: bool) -> None:
+    torch.manual_seed(0)
+    neuron = LIF(0.8, threshold=0.1, learn_leak=True, leak_by_channel=True, decay_input=decay_input)
+    network, x = convolutional("none", neuron).double().eval(), frames(torch.float64)
+    nn.init.normal_(network.layers["conv1"].leak_logit)
+    graph = to_nir(network, (2, 8, 8))
+    torch.testing.assert_close(from_nir(graph)(x), network(x), rtol=1e-12, atol=1e-12)
+    graph.nodes["conv1_neuron"].metadata = {}  # the node's constants alone describe the same neurons
+    torch.testing.assert_close(from_nir(graph).double()(x), network(x))
 
 
 @pytest.mark.slow
@@ -430,11 +441,7 @@ def linear(**options: object) -> SpikingNetwork:
             (2, 8, 8),
             "c: NIR export needs a linear or convolutional",
         ),
-        (
-            SpikingNetwork({"r": SpikingRecurrent(4, 2)}),
-            (4,),
-            "r: NIR export needs a linear or conv.* got SpikingRecurrent",
-        ),
+        (SpikingNetwork({"t": OverTime(), "r": SpikingRecurrent(4, 2)}), (4,), "^r: .* mean over time before it"),
         (
             SpikingNetwork({"b": Residual({"a": SpikingLinear(4, 4)}, None, "iand")}),
             (4,),

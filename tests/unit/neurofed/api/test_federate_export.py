@@ -5,14 +5,18 @@ import torch
 from click.testing import CliRunner
 from support.common import need
 from support.near_copies import nudge
+from support.user_networks import NETWORKS
 from torch import nn
 from torch.utils.data import TensorDataset
 
 import neurofed
-from neuro_engine.layers import Readout, SpikingLinear
+from neuro_engine.layers import Readout, SpikingLinear, engine_layers
 from neuro_engine.nir_io import from_nir
 from neurofed.cli import cli
 from neurofed.errors import ConfigError
+from workloads import registry
+from workloads.prediction import model_file
+from workloads.prediction.export import prepare_export
 
 pytestmark = pytest.mark.slow
 STEPS = 4
@@ -99,6 +103,40 @@ def test_an_own_forward_method_exports_to_onnx_and_commands_say_what_to_type(tmp
     assert "neurofed.profile(module, batch)" in fail("profile workload:module")
     assert CliRunner().invoke(cli, ["models", "own"]).stdout.startswith("round 1")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["own-onnx", "own.onnx", "runs"]
+
+
+@pytest.mark.parametrize("has_spikes", [False, True])
+@pytest.mark.parametrize("make", [make_ours, make_snntorch])
+def test_the_first_layer_takes_what_the_sites_have_although_only_a_shape_is_given(make, has_spikes, tmp_path) -> None:
+    nir = need("nir", "interop")
+    (tmp_path / "sites/worker-0").mkdir(parents=True)
+    (tmp_path / "sites/worker-0/data").write_text("any")
+    data = (INPUTS > 2).float() if has_spikes else INPUTS, DATA.tensors[1]
+    workload = neurofed.define_workload(make(), load=lambda _: data, input_shape=(8,), classes=3, steps=STEPS, rounds=1)
+    run = neurofed.run(workload, workers=1, data={"site": tmp_path / "sites"}, progress=False)
+    with registry.provide(workload):
+        model_file.write(run._load_model(None), tmp_path / "model.safetensors")
+        of_file = prepare_export(model_file.read(tmp_path / "model.safetensors"), "NIR").network
+    for network in (from_nir(nir.read(run.export("own.nir"))), run.model(), run.network(), of_file):
+        assert [layer.analog_input for _, layer in engine_layers(network)] == [not has_spikes, False]
+
+
+@pytest.mark.parametrize("name", ["recurrent", "learned_beta", "step_norm"])
+def test_the_exports_of_an_exactly_converted_module_have_its_scores(name) -> None:
+    nir, _ = need("nir", "interop"), need("snntorch", "interop")
+    module, (inputs, targets) = NETWORKS[name].build(), NETWORKS[name].draw(8, max_steps=3)
+    for weight in (parameter for parameter in module.parameters() if parameter.dim() > 1):
+        weight.detach().mul_(4)  # so that it fires within these steps
+    data = [TensorDataset(inputs[:4], targets[:4])], TensorDataset(inputs[4:], targets[4:])
+    run = neurofed.federate(module, *data, rounds=1, progress=False)
+    with torch.no_grad():
+        expected = run.load_into(module).eval()(inputs)
+        from_graph = from_nir(nir.read(run.export("own.nir"))).eval()(inputs.transpose(0, 1))
+        torch.testing.assert_close((run.model()(inputs), from_graph), (expected, expected), atol=1e-4, rtol=1e-4)
+    assert expected.std(0).max() > 0
+    session = need("onnxruntime", "onnx").InferenceSession(str(run.export("own.onnx")))
+    (probabilities,) = session.run(None, {"inputs": inputs.numpy()})
+    torch.testing.assert_close(torch.tensor(probabilities), expected.softmax(1), atol=1e-4, rtol=1e-4)
 
 
 def fail(command):
