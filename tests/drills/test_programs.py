@@ -30,6 +30,7 @@ NEEDS = {
     "slow_line": "root ip tc nft",
     "soak": "",
     "upgrade": "engine disk",
+    "year": "",
 }
 EXTRAS = {"av": "video", "playwright": "browser", "snntorch": "interop", "spikingjelly": "interop"}
 KNOWN_MISSES = {
