@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import functools
+import itertools
 import os
 import time
 from collections.abc import Callable
@@ -12,7 +13,7 @@ from typing import Any, Final, TypeVar
 from neurofed.errors import ConfigError
 from neurofed.events.log import EventLog
 from neurofed.telemetry.spans import RoundSpans, work_span
-from neurofed.v1.monitor_pb2 import Event
+from neurofed.v1.monitor_pb2 import Event, Snapshot
 
 TRACES_VARIABLE: Final = "NEUROFED_TRACES"
 """`otlp` switches traces on. OTEL_EXPORTER_OTLP_ENDPOINT has the collector's address."""
@@ -29,10 +30,10 @@ def trace_run(log: EventLog) -> None:
     Raises:
         ConfigError: if NEUROFED_TRACES has another value, or the extra is missing.
     """
-    if not _is_tracing_on():
+    if not _is_tracing_on() or log.closed:
         return
     sender, rounds = _get_sender("neurofed-aggregator"), RoundSpans()
-    for event in log.read():
+    for event in itertools.chain(itertools.islice(log.read(), 1), log.read(_find_recent_seq(log.summary()[0]))):
         rounds.take(event)
 
     def on_event(event: Event) -> None:
@@ -40,6 +41,13 @@ def trace_run(log: EventLog) -> None:
             sender.send(span)
 
     log.subscribe(on_event)
+
+
+def _find_recent_seq(recent: Snapshot) -> int:
+    """The number of the event before the first attempt at the last rounds. Only those can be repeated."""
+    first_round = recent.rounds[0].round if recent.rounds else 0
+    attempts = (view for view in (*recent.undone, *recent.rounds) if view.round >= first_round)
+    return max(1, min((view.started_seq - 1 for view in attempts), default=1))
 
 
 def trace_work(execute: Callable[[Any], _R], worker: str) -> Callable[[Any], _R]:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from neurofed.events.merging import RECENT_ROUNDS
 from neurofed.events.summary import one_line
 from neurofed.v1.monitor_pb2 import Event, ModelEvaluated
 
@@ -77,6 +78,7 @@ class RoundSpans:
             self._round_number, self._step_ns = event.round_started.round, now_ns
             self._begun_before = self._attempts[self._round_number]
             self._attempts[self._round_number] += 1
+            self._attempts.pop(self._round_number - RECENT_ROUNDS, None)
             about: dict[str, AttributeValue] = {"neurofed.workload": self._workload}
             self._round = _OpenSpan("round", now_ns, {**about, "neurofed.workers": len(event.round_started.workers)})
         elif kind == "model_evaluated":
