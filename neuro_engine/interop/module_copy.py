@@ -30,11 +30,15 @@ def copy_module(module: M) -> M:
     for parameter in module.parameters():  # torch copies only their values
         for name, value in vars(parameter).items():
             vars(memo[id(parameter)])[name] = _copy_attribute(value, memo)
-        for attribute, register in _TENSOR_HOOKS.items():
-            if parameter.requires_grad:
-                for hook in (getattr(parameter, attribute) or {}).values():
-                    register(memo[id(parameter)], copy.deepcopy(hook, memo))
+        for register, hook in list_tensor_hooks(parameter):
+            register(memo[id(parameter)], copy.deepcopy(hook, memo))
     return copied
+
+
+def list_tensor_hooks(parameter: Tensor) -> list[tuple[Callable[..., object], object]]:
+    """The hooks of a parameter that trains, each after the function that registers it."""
+    hooks = ((register, getattr(parameter, attribute) or {}) for attribute, register in _TENSOR_HOOKS.items())
+    return [(register, hook) for register, found in hooks for hook in found.values() if parameter.requires_grad]
 
 
 def _copy_attribute(value: Any, memo: dict[int, Any]) -> Any:

@@ -24,7 +24,7 @@ __all__ = ["define_workload", "federate"]
 
 
 def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: Any, **options: Any) -> Run:
-    """Train a copy of a module in a federation, in this process.
+    """Train a copy of a module in a federation, in this process or on a Ray cluster.
 
         run = neurofed.federate(net, clients=[data_a, data_b], test=test, rounds=10)
         run.load_into(net)
@@ -44,7 +44,7 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
         test: the Dataset on which each round's model is scored, or one for each client.
         options: the other arguments of `define_workload`, such as `loss`, `train` and `local`; training settings, such
             as `lr`, `batch_size` and `steps`; and the options of `run`, such as `rounds`, `strategy`, `per_round`,
-            `client_dropout` and `baselines`.
+            `client_dropout`, `baselines` and `ray`.
 
     Returns:
         The run at its end.
@@ -64,7 +64,7 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
     run_options = [*_list_keywords(run), *MoreOptions.__annotations__]
     names = [field.name for field in dataclasses.fields(workload.presets["small"]) if field.name != "per_round"]
     # A model's function keeps its own argument of such a name, as for a population code
-    of_model = {"client_dropout", "deadline_s", "population"}.intersection(names)
+    of_model = {"client_dropout", "deadline_s", "population", "ray"}.intersection(names)
     chosen = _pop_all(options, [name for name in run_options if name not in of_model])
     settings = {f"workload.{name}": format_setting(name, value) for name, value in _pop_all(options, names).items()}
     if options:

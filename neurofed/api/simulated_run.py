@@ -1,4 +1,4 @@
-"""Trains with a workload or strategy object, and simulated clients. No code or data leave the calling process."""
+"""Trains with simulated clients from Python. Only with Ray do code and data leave this process."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from neurofed.events.fold import fold
 from neurofed.events.log import fold_beginning
 from neurofed.options.compatibility import RunSetup, find_last_sums_obstacle, require_compatible
 from neurofed.simulation import run as simulation
+from neurofed.simulation.on_ray.connection import count_processes
 from neurofed.storage.run_folder import EVENTS_FILE, MODULE_FILE
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import Event, Snapshot
@@ -67,13 +68,22 @@ def match_stored_run(workload: Workload[Any], folder: Path) -> Workload[Any]:
     return earlier
 
 
-def simulate_run(local_run: LocalRun, devices: Sequence[str], report: Callable[[Snapshot], object]) -> Snapshot:
+def simulate_run(
+    local_run: LocalRun,
+    devices: Sequence[str],
+    report: Callable[[Snapshot], object],
+    *,
+    on_ray: bool = False,
+    shows_progress: bool = False,
+) -> Snapshot:
     """Train until the run ends. Ctrl-C or an error in `report` stops it cleanly, and is raised afterwards.
 
     Args:
         local_run: the run. `workloads.registry` must provide its workload.
         devices: one device.
         report: called with the snapshot after each event.
+        on_ray: whether the clients train on the Ray cluster that this process is connected to.
+        shows_progress: whether long rounds write lines to standard error.
     """
     if local_run.resumed and (local_run.folder / MODULE_FILE).is_file():
         restore_global_state(Run(local_run.folder))  # raises an error for another module, before the run is touched
@@ -94,8 +104,19 @@ def simulate_run(local_run: LocalRun, devices: Sequence[str], report: Callable[[
 
     run.log.subscribe(follow)
     try:
+        processes = count_processes(options.per_round) if on_ray else 1
         with stop_on_interrupt(lambda: stop(KeyboardInterrupt()), [signal.SIGINT]), _borrow_process():
-            simulation.train(run, options, 1, local_run.data, devices, own_process=False, strategy=local_run.strategy)
+            simulation.train(
+                run,
+                options,
+                processes,
+                local_run.data,
+                devices,
+                own_process=False,
+                strategy=local_run.strategy,
+                shows_progress=shows_progress,
+                on_ray=on_ray,
+            )
     finally:
         run.finish_interrupted()
         _store_module_state(local_run.folder)

@@ -75,6 +75,7 @@ def run(
     client_dropout: float = 0.0,
     deadline_s: float = 0.0,
     population: StrPath | Mapping[str, Any] | None = None,
+    ray: str | None = None,
     **options: Unpack[MoreOptions],
 ) -> Run:
     """Train on this machine: start an aggregator and workers, wait until the run has ended, and end them.
@@ -99,8 +100,8 @@ def run(
         data: train on local data, as `{"camera": "parts"}`: the folder has worker-0, worker-1 and so on.
         out: folder of the runs.
         run_id: name of the run; by default the date and time.
-        resume: name or folder of a run that goes on after its last round; it takes `out`, `data`, `baselines`, `http`
-            and `progress` only, and the run's workload and strategy if they are objects.
+        resume: name or folder of a run that goes on after its last round; it takes `out`, `data`, `baselines`, `http`,
+            `ray` and `progress` only, and the run's workload and strategy if they are objects.
         baselines: afterwards, train each worker alone and one model on all data; `report["baselines"]` compares the
             federation with them. With `resume`, it adds them to a run.
         http: the dashboard's port, or `HOST:PORT`, or `off`. With 0, the dashboard takes a free port.
@@ -112,6 +113,8 @@ def run(
         deadline_s: time limit of a client's task, in simulated seconds; 0 means none.
         population: the clients' chips, links, availability and dropout rates: a file as for `neurofed simulate`, or a
             dict with its entries.
+        ray: simulate the clients on this Ray cluster, of which this machine is a node: `HOST:PORT`, or `auto`. Its
+            nodes get copies of the code and the data.
         options: any other option of `neurofed run`, such as `selection="utility"` or `device="cuda"`.
 
     Returns:
@@ -130,7 +133,7 @@ def run(
         from neurofed.api.simulated_run import match_stored_run
 
         provided = match_stored_run(provided, find_event_log(Path(out), str(resume)).parent)
-    with registry.provide(provided):
+    with registry.provide(provided), contextlib.ExitStack() as connections:
         try:
             _check_switches(progress, baselines)
             name = getattr(workload, "name", workload)
@@ -139,7 +142,7 @@ def run(
             chips = parse_chips(choose_chip(name, preset) if chip is None else chip)
             chosen: dict[str, object] = {"preset": preset, "workers": workers, "rounds": rounds, "seed": seed}
             own = _wrap_strategy(strategy)
-            in_process = bool(provided or own)
+            in_process = bool(provided or own or ray)
             chosen |= {"codec": codec, "strategy": own.name if own else strategy, "data": data_name}
             chosen |= {"workload": name, "chip": chips[0] if len(chips) == 1 else ""}
             devices = find_devices(parse_devices(str(options.pop("device", "cpu")), several=not in_process))
@@ -154,12 +157,9 @@ def run(
                 _require_only_resume(run_spec, run_id, {"workload": workload, "strategy": strategy})
                 found = find_event_log(folder, str(resume)).parent
                 folder, resume = found.parent, found.name
-            if in_process and str(http) not in ("0", "off"):
-                raise ConfigError(
-                    "http: a workload or strategy object trains in this process, without a dashboard: remove it"
-                )
-            if in_process and not resume:
-                _check_objects(provided, own, run_spec)
+            if in_process:
+                _check_simulation(provided, own, None if resume else run_spec, str(http))
+            connections.enter_context(_connect_to_ray(ray, devices))
             local_run = prepare_local_run(
                 run_spec,
                 chips,
@@ -180,7 +180,7 @@ def run(
             raise error.with_traceback(None) from None  # its text says it all
         try:
             if in_process:
-                _train_here(local_run, devices, progress)
+                _train_here(local_run, devices, progress, on_ray=bool(ray))
             else:
                 _train_in_processes(local_run, str(http), devices, progress)
         except KeyboardInterrupt:
@@ -189,6 +189,12 @@ def run(
             raise KeyboardInterrupt(f"the run was stopped; {_format_resume_hint(local_run, provided)}") from None
         add_held_out_samples(local_run)
     return _open_finished_run(local_run, provided, progress)
+
+
+def _connect_to_ray(address: str | None, devices: Sequence[str]) -> contextlib.AbstractContextManager[None]:
+    from neurofed.simulation.on_ray.connection import connect
+
+    return connect(address or "", devices)
 
 
 def _choose_preset(workload: object, settings: Settings | None, data_folder: Path | None) -> str:
@@ -261,7 +267,14 @@ def _wrap_strategy(strategy: object) -> StrategyObject | None:
     return StrategyObject(strategy)
 
 
-def _check_objects(workload: Workload[Any] | None, strategy: StrategyObject | None, new_run: RunSpec) -> None:
+def _check_simulation(
+    workload: Workload[Any] | None, strategy: StrategyObject | None, new_run: RunSpec | None, http: str
+) -> None:
+    if http not in ("0", "off"):
+        subject = "a workload or strategy object trains in this process," if workload or strategy else "Ray trains"
+        raise ConfigError(f"http: {subject} without a dashboard: remove it")
+    if new_run is None:
+        return
     from neurofed.api.simulated_run import check_workload
 
     if strategy:
@@ -309,8 +322,8 @@ def _train_in_processes(local_run: LocalRun, http: str, devices: Sequence[str], 
         train_with_progress(local_run.folder, local_run.data, devices, _choose_echo(progress))
 
 
-def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress) -> None:
-    """Train to the end of the run, in this process."""
+def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress, *, on_ray: bool) -> None:
+    """Train to the end of the run, with the aggregator in this process."""
     from neurofed.api.simulated_run import simulate_baselines, simulate_run
 
     completed = local_run.completed
@@ -318,7 +331,13 @@ def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress)
         changes = SnapshotChanges()
         if local_run.resumed:
             _report_progress(changes, fold_log(local_run.folder / EVENTS_FILE), False)
-        snapshot = simulate_run(local_run, devices, lambda current: _report_progress(changes, current, progress))
+        snapshot = simulate_run(
+            local_run,
+            devices,
+            lambda current: _report_progress(changes, current, progress),
+            on_ray=on_ray,
+            shows_progress=on_ray and progress is True,
+        )
         completed = has_final_model(snapshot)
         if progress is True and (advice := advise_best_round(snapshot, "with run.load_into(module, 'best')")):
             _print_line(advice)

@@ -114,9 +114,10 @@ def _write_demo_clip(local_run: LocalRun) -> Path | None:
 
 
 def _format_resume_command(local_run: LocalRun) -> str:
-    command = click.get_current_context().info_name
+    context = click.get_current_context()
     data = f" --data {shlex.quote(f'{local_run.data.name}={local_run.data.folder}')}" if local_run.data else ""
-    return format_command(f"{command} --resume {local_run.run_id}{data}{format_out(local_run.out)}")
+    ray = f" --ray {shlex.quote(address)}" if (address := context.params.get("ray")) else ""
+    return format_command(f"{context.info_name} --resume {local_run.run_id}{data}{ray}{format_out(local_run.out)}")
 
 
 def format_out(out: Path) -> str:

@@ -16,7 +16,7 @@ from neurofed.storage.text_files import read_toml
 _SETTINGS_TABLES = {choice.settings: kind for kind, choice in spec.CHOICES.items()}
 _VALID_KEYS = {*spec.OPTIONS, *_SETTINGS_TABLES, "run_id", "set", "json"}
 _LOCAL_KEYS = {"baselines", "out", "resume", "device", "listen", "http"}
-_LOCAL_KEYS |= {"clients", "per_round", "deadline_s", "population", "processes"}
+_LOCAL_KEYS |= {"clients", "per_round", "deadline_s", "population", "processes", "ray"}
 """Valid only for the commands that have these options."""
 
 

@@ -1,8 +1,10 @@
-"""`neurofed simulate`: thousands of clients on this machine, in a few processes and without a network."""
+"""`neurofed simulate`: thousands of clients in a few processes, on this machine or on a Ray cluster."""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
+from contextlib import redirect_stdout
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -54,6 +56,12 @@ if TYPE_CHECKING:
     help="Processes for training. Default: one for each core.",
 )
 @click.option(
+    "--ray",
+    metavar="ADDRESS",
+    default="",
+    help="Train on this Ray cluster, of which this machine is a node: HOST:PORT, or auto.",
+)
+@click.option(
     "--population",
     type=click.Path(path_type=Path, dir_okay=False),
     help="TOML file with the clients' chips, links, availability and dropout rate.",
@@ -73,6 +81,7 @@ def simulate(
     clients: int,
     per_round: int,
     processes: int,
+    ray: str,
     population: Path | None,
     deadline_s: float,
     out: Path,
@@ -94,7 +103,7 @@ def simulate(
     configure("WARNING")
     device = find_devices(device)
     if resume:
-        require_only_resume("out", "processes", "device", "as_json", "data", "baselines")
+        require_only_resume("out", "processes", "ray", "device", "as_json", "data", "baselines")
         spec.require_run_id(resume)
     resumed, counts_workers = out / resume if resume else None, is_default("workers") and not clients
     options, chips, data_folder = split_options(options, run_file, resumed, counts_workers=counts_workers)
@@ -111,33 +120,44 @@ def simulate(
             per_round = min(preset_per_round, clients or options["workers"])
     run_spec = to_spec(options if resume else _set_clients(options, clients, per_round))
     described = {} if resume else load_population(population, run_spec.workers, chips)
-    local_run = prepare_local_run(
-        run_spec,
-        chips,
-        out,
-        run_id=run_id,
-        resume=resume,
-        data_folder=data_folder,
-        baselines=baselines,
-        devices=device,
-        simulation_processes=processes or 1,
-    )
-    for line in local_run.reading:
-        click.echo(line, err=True)
-    if not resume:
-        warn_of_settings(local_run.spec, replaced)
-    from neurofed.simulation import run as simulation  # after the checks, because importing torch takes seconds
+    local_processes = 0 if ray else processes
+    from neurofed.simulation.on_ray import connection
 
-    run, plan = replace(local_run, per_round=per_round, deadline_s=deadline_s, population=described).open_simulation()
-    if not as_json:
-        _print_progress(run, resumed=local_run.resumed)
-    with stop_on_interrupt(run.stop):
-        count = min(processes, local_run.spec.workers) or simulation.most_processes(plan.per_round, device)
-        outcome = simulation.train(run, plan, count, local_run.data, device, shows_progress=not as_json)
+    # Ray prints its own messages, as of a lost node, to standard output
+    with redirect_stdout(sys.stderr if ray and as_json else sys.stdout), connection.connect(ray, device):
+        local_run = prepare_local_run(
+            run_spec,
+            chips,
+            out,
+            run_id=run_id,
+            resume=resume,
+            data_folder=data_folder,
+            baselines=baselines,
+            devices=device,
+            simulation_processes=local_processes or 1,
+        )
+        for line in local_run.reading:
+            click.echo(line, err=True)
+        if not resume:
+            warn_of_settings(local_run.spec, replaced)
+        from neurofed.simulation import run as simulation  # after the checks, because importing torch takes seconds
+
+        planned = replace(local_run, per_round=per_round, deadline_s=deadline_s, population=described)
+        run, plan = planned.open_simulation()
+        if not as_json:
+            _print_progress(run, resumed=local_run.resumed)
+        with stop_on_interrupt(run.stop):
+            most = (
+                connection.count_processes(plan.per_round) if ray else simulation.most_processes(plan.per_round, device)
+            )
+            count = min(processes, local_run.spec.workers) or most
+            outcome = simulation.train(
+                run, plan, count, local_run.data, device, shows_progress=not as_json, on_ray=bool(ray)
+            )
     snapshot = run.snapshot
     if not as_json and snapshot.exit_code != StorageError.exit_code:
         _print_summary(snapshot, outcome)
-    for_baselines = 0 if processes == 1 else processes or None
+    for_baselines = 0 if local_processes == 1 else local_processes or None
     return finish_run(local_run, snapshot, device, as_json=as_json, processes=for_baselines, simulation=outcome)
 
 

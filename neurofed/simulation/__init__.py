@@ -1,4 +1,4 @@
-"""Simulates thousands of clients on one machine, with the code of a real federation, but without its network."""
+"""Simulates thousands of clients on one machine or a Ray cluster, with the code of a real federation."""
 
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 

@@ -139,7 +139,7 @@ class ProcessExecutor:
                 result = fleet_pb2.Result.FromString(_receive_bytes(ready))
                 blob = _receive_bytes(ready) if result.HasField("content") else b""
                 self._send(ready, waiting[ready], running)  # so the process is busy while this one aggregates
-                yield job, result.error.reason or flower.content_to_records(result.content, blob)
+                yield job, decode_result(result, blob)
 
     def _divide_tasks(self, jobs: list[ClientTask]) -> dict[Connection, Iterator[ClientTask]]:
         """Any free process takes the next task. But a client's queries all go to the one that has its secrets."""
@@ -157,13 +157,12 @@ class ProcessExecutor:
         if (job := next(waiting, None)) is None:
             return
         self._check()
-        content, rope = flower.records_to_content(job.records)
-        task = fleet_pb2.Task(task_id=str(job.client.index), round=job.round_number, kind=job.kind, content=content)
+        task, rope = encode_task(job)
         try:
             connection.send_bytes(task.SerializeToString())
-            if self._sent_digests[connection] != content.blob.xxh3_128:
+            if self._sent_digests[connection] != task.content.blob.xxh3_128:
                 connection.send_bytes(bytes(rope))
-                self._sent_digests[connection] = content.blob.xxh3_128
+                self._sent_digests[connection] = task.content.blob.xxh3_128
         except OSError:
             raise _create_killed_error() from None
         running[connection] = job
@@ -214,15 +213,9 @@ def _serve(
     shows_progress: bool,
 ) -> None:
     """Read tasks and write results until the connection is closed."""
-    import torch
-
-    from workloads.training.optimizers import spare_compiler
-
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes, and the first one ends the others
-    torch.set_num_threads(1)
-    spare_compiler()
+    prepare_process()
     device.use(*device_share)
-    logging.getLogger("flwr").setLevel(logging.WARNING)
     host, digest, blob = ClientHost(folder, data=data, shows_progress=shows_progress), b"", b""
     while True:
         try:
@@ -238,13 +231,43 @@ def _serve(
 
 
 def _run_encoded(host: ClientHost, client: Client, task: fleet_pb2.Task, blob: bytes) -> tuple[fleet_pb2.Result, Rope]:
+    return encode_outcome(lambda: host.do(client, flower.content_to_records(task.content, blob), task.kind, task.round))
+
+
+def prepare_process(*, runs_users_script: bool = False) -> None:
+    """Set up a process that only does tasks. The functions of a user's script may need torch's compiler."""
+    import torch
+
+    from workloads.training.optimizers import spare_compiler
+
+    torch.set_num_threads(1)
+    if not runs_users_script:
+        spare_compiler()
+    logging.getLogger("flwr").setLevel(logging.WARNING)
+
+
+def encode_task(job: ClientTask) -> tuple[fleet_pb2.Task, Rope]:
+    """A task's header, and the bytes of its arrays."""
+    content, rope = flower.records_to_content(job.records)
+    return fleet_pb2.Task(task_id=str(job.client.index), round=job.round_number, kind=job.kind, content=content), rope
+
+
+def encode_outcome(
+    do: Callable[[], RecordDict], fatal: tuple[type[Exception], ...] = ()
+) -> tuple[fleet_pb2.Result, Rope]:
+    """Do a task, and encode its reply or the reason for its failure. The `fatal` errors are raised instead."""
     try:
-        records = host.do(client, flower.content_to_records(task.content, blob), task.kind, task.round)
-        content, rope = flower.records_to_content(records)
-        return fleet_pb2.Result(task_id=task.task_id, content=content), rope
+        content, rope = flower.records_to_content(do())
+        return fleet_pb2.Result(content=content), rope
+    except fatal:
+        raise
     except Exception as error:
-        failure = fleet_pb2.TaskError(reason=_describe_failure(error))
-        return fleet_pb2.Result(task_id=task.task_id, error=failure), Rope(())
+        return fleet_pb2.Result(error=fleet_pb2.TaskError(reason=_describe_failure(error))), Rope(())
+
+
+def decode_result(result: fleet_pb2.Result, blob: bytes) -> RecordDict | str:
+    """The inverse of `encode_outcome`."""
+    return result.error.reason or flower.content_to_records(result.content, blob)
 
 
 def _describe_failure(error: Exception) -> str:

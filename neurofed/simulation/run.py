@@ -149,6 +149,7 @@ def train(
     own_process: bool = True,
     strategy: StrategyObject | None = None,
     shows_progress: bool = False,
+    on_ray: bool = False,
 ) -> Mapping[str, Any]:
     """Train until the run ends or is stopped.
 
@@ -162,6 +163,7 @@ def train(
             is done in the calling thread.
         strategy: as for `begin`.
         shows_progress: whether long rounds write lines to standard error.
+        on_ray: whether the processes are actors of the cluster of `on_ray.connection.connect`, even if there is one.
 
     Returns:
         The results of the simulation, as in its file.
@@ -194,7 +196,9 @@ def train(
 
     @borrow_torch_threads()
     def work() -> None:
-        executor = _create_executor(run, population, processes, data, devices, shows_progress=shows_progress)
+        executor = _create_executor(
+            run, population, processes, data, devices, shows_progress=shows_progress, on_ray=on_ray
+        )
         try:
             grid = SimulatedGrid(
                 population,
@@ -245,11 +249,21 @@ def _create_executor(
     devices: Sequence[str],
     *,
     shows_progress: bool,
+    on_ray: bool,
 ) -> TaskExecutor:
     def check() -> None:
         if run.stopping:
             raise StoppedError("the run was stopped")
 
+    def note(text: str) -> None:
+        run.log.emit(RunNoted(text=text))
+
+    if on_ray:
+        from neurofed.simulation.on_ray.executor import RayExecutor
+        from neurofed.simulation.on_ray.shipping import RunParcels
+
+        parcels = RunParcels(run.folder, run.snapshot.spec, population.clients, data)
+        return RayExecutor(run.folder, parcels, processes, check, note, shows_progress=shows_progress)
     if processes == 1:
         return InProcessExecutor(run.folder, check, data, shows_progress=shows_progress)
     return ProcessExecutor(run.folder, population, processes, check, data, devices, shows_progress=shows_progress)

@@ -28,6 +28,7 @@ from neurofed.transport.framing import CHUNK_BYTES
 from neurofed.transport.record_names import FROZEN_FILE
 
 _LOG = logging.getLogger(__name__)
+CACHE_VARIABLE: Final = "NEUROFED_FROZEN_CACHE"
 MAX_FILE_BYTES: Final = 1 << 30
 MAX_TASK_FILES: Final = 8
 KEEP_BYTES: Final = 1 << 30
@@ -141,7 +142,7 @@ class FrozenStore:
 def open_cache() -> FrozenStore | None:
     """The store in $NEUROFED_FROZEN_CACHE, or else in this machine's cache; None if the user has no home folder."""
     try:
-        return FrozenStore(Path(os.environ.get("NEUROFED_FROZEN_CACHE") or cache_folder()))
+        return FrozenStore(Path(os.environ.get(CACHE_VARIABLE) or cache_folder()))
     except FileNotFoundError:
         return None
 

@@ -9,6 +9,7 @@ import itertools
 import json
 import random
 import shutil
+import sys
 import time
 from collections import Counter, defaultdict
 from contextlib import contextmanager
@@ -32,6 +33,7 @@ from support.folders import (
     write_video,
 )
 from support.imdn_source import write_tiny_imdn
+from support.offline_ray import ADDRESS, need_isolated_ray, start_cluster
 from support.pairs import (
     BACKBONE_FILE,
     CLIP,
@@ -61,6 +63,7 @@ from support.tiny_xclip import write_tiny_xclip
 from neuro_engine.core_group import CoreGroup
 from neurofed import flower, metrics
 from neurofed.api import trained_model
+from neurofed.errors import ConfigError
 from neurofed.local_fleet import LocalData
 from neurofed.options import spec
 from neurofed.options.compatibility import MEAN_RULES, adds_noise, is_masked, protects_examples
@@ -599,6 +602,22 @@ def list_rows_with_each_value():
     return rows
 
 
+def write_run_file(row, folder, spy, sources):
+    """Write `run.toml` and all that it names, and return the run."""
+    run, tests = prepare(row, folder)
+    if run.initial:
+        spy.spoils, spy.delays = False, None
+        shutil.copytree(sources(row, spy)[0], folder / "runs")
+        run.initial = f"runs/{run.initial}" if "." in run.initial else run.initial
+    if tests:
+        (folder / "test").rename(folder / "parts/test")
+    values = {option.key: getattr(run, name) for name, option in spec.OPTIONS.items() if name != "seed"}
+    values |= {"data": run.data and f"{run.data}=parts", "baselines": row["baselines"] == "yes"}
+    values["set"] = [f"{kind}.{k}={v}" for kind in spec.CHOICES for k, v in spec.settings_of(run, kind).items()]
+    (folder / "run.toml").write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items()))
+    return run
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "rows", [slice(1), *(pytest.param(slice(first, None, 3), marks=pytest.mark.drill) for first in (1, 2, 3))], ids=str
@@ -608,17 +627,7 @@ def test_several_seeds_meet_each_option(rows, tmp_path, spy, sources):
     for index, row in enumerate(list_rows_with_each_value()[rows]):
         folder = tmp_path / str(index)
         folder.mkdir()
-        run, tests = prepare(row, folder)
-        if run.initial:
-            spy.spoils, spy.delays = False, None
-            shutil.copytree(sources(row, spy)[0], folder / "runs")
-            run.initial = f"runs/{run.initial}" if "." in run.initial else run.initial
-        if tests:
-            (folder / "test").rename(folder / "parts/test")
-        values = {option.key: getattr(run, name) for name, option in spec.OPTIONS.items() if name != "seed"}
-        values |= {"data": run.data and f"{run.data}=parts", "baselines": row["baselines"] == "yes"}
-        values["set"] = [f"{kind}.{k}={v}" for kind in spec.CHOICES for k, v in spec.settings_of(run, kind).items()]
-        (folder / "run.toml").write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items()))
+        run = write_run_file(row, folder, spy, sources)
         needs_processes = run.buffer or is_masked(run) or protects_examples(run)
         command = ("run", "--http=off") if needs_processes else ("simulate", "--processes=1")
         study = processes.run(*command, "run.toml", "--json", "--seed=4,5", folder=folder)
@@ -629,6 +638,29 @@ def test_several_seeds_meet_each_option(rows, tmp_path, spy, sources):
             single = json.loads(processes.run(*command, "run.toml", "--json", "--seed=5", folder=folder).stdout)
             for figure in ("model_sha256", "metrics", "energy_j"):
                 assert second["final"][figure] == single["final"][figure], (row, figure)
+
+
+@pytest.mark.drill
+@pytest.mark.slow
+def test_ray_meets_each_option(tmp_path, spy, sources):
+    """All tasks run on a node that sees none of the run's files. The results are those of one process."""
+    need_isolated_ray()
+    command = [sys.executable, "-m", "neurofed", "simulate", "run.toml", "--json", "--seed=5"]
+    with start_cluster(tmp_path) as cluster, cluster.occupy_first_node():
+        for index, row in enumerate(list_rows_with_each_value()):
+            (folder := tmp_path / "driver" / str(index)).mkdir()
+            run = write_run_file(row, folder, spy, sources)
+            on_ray = cluster.run([*command, "--run-id=ray", f"--ray={ADDRESS}"], folder)
+            if run.buffer or is_masked(run) or protects_examples(run):  # they need real workers
+                assert on_ray.returncode == ConfigError.exit_code, (row, on_ray.stderr)
+                continue
+            assert on_ray.returncode == 0, (row, on_ray.stderr)
+            if not adds_noise(run):  # the noise is secret
+                here = cluster.run([*command, "--run-id=here", "--processes=1"], folder)
+                found, expected = json.loads(on_ray.stdout), json.loads(here.stdout)
+                for figure in ("model_sha256", "metrics", "energy_j"):
+                    assert found["final"][figure] == expected["final"][figure], (row, figure)
+                assert (found["notes"], found["baselines"]) == (expected["notes"], expected["baselines"]), row
 
 
 @pytest.mark.drill

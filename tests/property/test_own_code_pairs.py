@@ -5,11 +5,14 @@ These runs are simulated. `tests/e2e/test_own_code.py` has real workers.
 
 import functools
 import itertools
+import sys
+from pathlib import Path
 
 import numpy as np
 import pytest
 import torch
 from support.common import need
+from support.offline_ray import ADDRESS, need_isolated_ray, start_cluster
 from support.own_round import train
 from torch import nn
 
@@ -136,3 +139,30 @@ def test_a_pair_works_or_is_refused(pair, tmp_path, usual_weights):
         # No round drops by half here, so `max_drop` changes nothing.
         expected = usual_weights() if other == "max_drop" else usual_weights(other)
         torch.testing.assert_close(weights, expected, rtol=0, atol=ROUNDING if argument == "strategy object" else 0)
+
+
+RAY_ROWS = (
+    ("load", "train", "local", "max_drop", "codec in both directions", "replay"),
+    ("strategy object", "per_round", "client_dropout", "deadline_s", "int8"),
+    ("load", "last_sums", "baselines", "selection"),
+)
+"""Each argument, and the options that `test_ray_meets_each_option` of the built-in workloads lacks."""
+
+
+def compare_ray_rows():
+    for index, row in enumerate(RAY_ROWS):
+        options = {key: value for name in row for key, value in CHOICES[name].items()}
+        here, on_ray = (run(Path(f"{index}-{bool(ray)}"), **options, ray=ray) for ray in (None, ADDRESS))
+        assert [one["model_sha256"] for one in on_ray.rounds] == [one["model_sha256"] for one in here.rounds], row
+        assert (on_ray.metrics, on_ray.report["baselines"]) == (here.metrics, here.report["baselines"]), row
+
+
+@pytest.mark.drill
+@pytest.mark.slow
+def test_each_argument_gives_the_same_weights_on_ray(tmp_path):
+    need_isolated_ray()
+    tests = Path(__file__).parents[1]
+    script = f"import sys; sys.path += {[str(tests), str(tests / 'property')]}; import {Path(__file__).stem} as rows"
+    with start_cluster(tmp_path) as cluster, cluster.occupy_first_node():
+        done = cluster.run([sys.executable, "-c", f"{script}; rows.compare_ray_rows()"], tmp_path / "driver")
+    assert done.returncode == 0, done.stderr[-3000:]

@@ -1,6 +1,8 @@
 #!/bin/sh
 # ray_cluster.sh FOLDER COMMAND...: runs a command on two Ray nodes, each with one core and its home in FOLDER.
 # Start it only through `offline_ray.isolate`, with `ends_all`: nothing else stops the nodes.
+# The second node is like another machine: it does not see FOLDER/driver, and a line to the pipe FOLDER/kill-second
+# kills all its processes at once. Its Python first looks into FOLDER/second/python.
 set -eu
 folder=$1
 shift
@@ -10,16 +12,24 @@ sockets=$(mktemp -d /tmp/ray-XXXXXX) # a socket's path must be short
 trap 'rm -rf "$sockets"' EXIT
 RAY_AUTH_TOKEN=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
 export RAY_AUTH_MODE=token RAY_AUTH_TOKEN
+options="--node-ip-address 127.0.0.1 --num-cpus 1 --object-store-memory 100000000 --disable-usage-stats"
 
-start_node() { # NAME OPTION...
+enter_home() { # NAME
   home=$folder/$1
-  shift
-  mkdir "$home"
+  mkdir -p "$home/tmp" "$home/python"
   cp "$HOME/ray_bootstrap_config.yaml" "$home"
-  HOME=$home XDG_STATE_HOME=$home/state ray start --node-ip-address 127.0.0.1 --num-cpus 1 \
-    --object-store-memory 100000000 --disable-usage-stats "$@"
+  export HOME="$home" XDG_STATE_HOME="$home/state" TMPDIR="$home/tmp" PYTHONPATH="$home/python${PYTHONPATH:+:$PYTHONPATH}"
+  export NEUROFED_EXAMPLE_CACHE="$home/cache" NEUROFED_FROZEN_CACHE="$home/cache"
 }
 
-start_node first --head --port 6379 --include-dashboard false --temp-dir "$sockets"
-start_node second --address 127.0.0.1:6379
+mkdir -p "$folder/driver"
+mkfifo "$folder/kill-second" "$folder/second-started"
+# shellcheck disable=SC2086 # each word is an option
+(enter_home first && ray start $options --head --port 6379 --include-dashboard false --temp-dir "$sockets")
+# shellcheck disable=SC2016 # the inner shell expands them
+(enter_home second && exec unshare --pid --fork --kill-child --mount-proc sh -c '
+  mount -t tmpfs none "$1/driver" && ray start $2 --address 127.0.0.1:6379
+  echo $? >"$1/second-started"
+  read -r _ <"$1/kill-second"' sh "$folder" "$options") &
+[ "$(cat "$folder/second-started")" = 0 ]
 RAY_ADDRESS=127.0.0.1:6379 "$@"

@@ -65,11 +65,16 @@ def require_allowed(run: RunSpec, node: Mapping[str, Any]) -> None:
 
 def reads_named_files(run: RunSpec) -> bool:
     """Whether the run, or its preset on this machine, has a setting that names an existing file or folder."""
+    return bool(list_named_files(run))
+
+
+def list_named_files(run: RunSpec) -> dict[str, str]:
+    """The texts of those settings, by name."""
     settings = registry.read_settings(run)
     fields = dataclasses.fields(settings) if dataclasses.is_dataclass(settings) else ()
     values = ((field.name, getattr(settings, field.name)) for field in fields)
     texts = ((name, value) for name, value in values if value and isinstance(value, str))
-    return any(_may_be_opened(settings, name, value) and _exists(value) for name, value in texts)
+    return {name: value for name, value in texts if _may_be_opened(settings, name, value) and _exists(value)}
 
 
 def _may_be_opened(settings: object, name: str, value: str) -> bool:

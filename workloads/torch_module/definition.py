@@ -51,6 +51,10 @@ class ModuleDefinition:
     original: OriginalModule | None = field(default=None, kw_only=True)
     check_training: bool = field(default=True, kw_only=True)
 
+    def __getstate__(self) -> dict[str, Any]:
+        """Another process gets the loaded Datasets, but examines them and the module itself."""
+        return {name: value for name, value in vars(self).items() if name not in ("findings", "_fingerprint")}
+
     @property
     def own_loop(self) -> str:
         """The argument that has the user's loop or its body; empty if NeuroFed's loop trains."""

@@ -28,6 +28,10 @@ class SiteLoader:
     classes: str = ""
     loaded: dict[Path, LoadedFolder] = field(default_factory=dict)
 
+    def __getstate__(self) -> dict[str, object]:
+        """The examples that this process has loaded do not travel with the workload."""
+        return {**vars(self), "loaded": {}}
+
     def load(self, folder: Path, *, for_test: bool = False) -> OwnData:
         """See `FolderLoader`."""
         from workloads.torch_module.site_data import load_folder

@@ -1,0 +1,106 @@
+"""Connects this process to a Ray cluster that is already running."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import signal
+import socket
+import threading
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from neurofed.errors import ConfigError, UnreachableError
+from neurofed.plugins import import_extra
+
+AUTO: Final = "auto"
+"""As in Ray: the cluster in $RAY_ADDRESS, or else the one that this machine has joined."""
+_CONNECT_TIMEOUT_S = 10.0
+_MAX_PORT = 65535
+
+
+def import_ray() -> Any:
+    """The package `ray`. Raises `ConfigError` if it is not installed."""
+    return import_extra("ray", "simulation")
+
+
+@contextlib.contextmanager
+def connect(address: str, devices: Sequence[str]) -> Iterator[None]:
+    """Context manager: this process is a driver of the cluster. An empty address connects to none.
+
+    A connection that the user's program has made with `ray.init` is used, and stays open.
+
+    Raises:
+        ConfigError: if Ray is not installed, the address is malformed, or a device is a GPU.
+        UnreachableError: if no cluster at this address accepts this process.
+    """
+    if address == "":
+        yield
+        return
+    if address != AUTO:
+        _split_address(address)
+    if gpus := [name for name in devices if name != "cpu"]:
+        raise ConfigError(
+            f"--ray trains only on CPUs, but the device is {gpus[0]!r}: use --device cpu, or remove --ray"
+        )
+    ray = import_ray()
+    if ray.is_initialized():
+        _require_same_cluster(address, ray.get_runtime_context().gcs_address)
+        yield
+        return
+    try:
+        _join(ray, address)
+        yield
+    finally:
+        ray.shutdown()
+
+
+def count_processes(per_round: int) -> int:
+    """The default number of actors: one for each core of the cluster, but at most one for each client in a round."""
+    return max(1, min(int(import_ray().cluster_resources().get("CPU", 0)), per_round))
+
+
+def _split_address(address: object) -> tuple[str, int]:
+    host, _, port = str(address).rpartition(":")
+    if not (isinstance(address, str) and host and port.isdecimal() and 0 < int(port) <= _MAX_PORT) or "/" in host:
+        raise ConfigError(
+            f"--ray: expected the HOST:PORT that `ray start --head` prints, or {AUTO!r}, got {address!r}: start "
+            "the run on a machine of the cluster"
+        )
+    return host.strip("[]"), int(port)
+
+
+def _require_same_cluster(address: str, connected: str) -> None:
+    if address not in (AUTO, connected):
+        raise ConfigError(
+            f"ray: this program is already connected to the cluster at {connected}, not {address}: pass {AUTO!r} to "
+            "use it, or call ray.shutdown() first"
+        )
+
+
+def _join(ray: Any, address: str) -> None:
+    if address != AUTO:
+        _require_listener(address)
+    on_terminate = signal.getsignal(signal.SIGTERM)
+    try:
+        # An actor returns its output with its result, so that no node's log has it
+        ray.init(address, logging_level=logging.ERROR, log_to_driver=False)
+    except (OSError, RuntimeError, ValueError, ray.exceptions.RayError) as error:
+        cause = str(error.__cause__ or error).strip().partition("\n")[0].rstrip(".")
+        raise UnreachableError(
+            f"--ray: cannot join the Ray cluster at {address} ({cause}): this machine must be one of its nodes, as "
+            "after `ray start --address HOST:PORT`, and have the cluster's RAY_AUTH_MODE and RAY_AUTH_TOKEN"
+        ) from None
+    finally:
+        if on_terminate is not None and threading.current_thread() is threading.main_thread():
+            signal.signal(signal.SIGTERM, on_terminate)  # Ray has replaced it
+
+
+def _require_listener(address: str) -> None:
+    """Ray itself tries a wrong address for minutes."""
+    try:
+        socket.create_connection(_split_address(address), _CONNECT_TIMEOUT_S).close()
+    except (OSError, UnicodeError) as error:
+        raise UnreachableError(
+            f"--ray: no Ray cluster answers at {address} ({error}): use the address that `ray start --head` has printed"
+        ) from None
