@@ -27,11 +27,15 @@ _MIN_PART_PIXELS = 1024
 """Each part of a dense operation must be worth a thread, and a pass over the weights."""
 
 
+def _has_kernels(synapse: Synapse, weight: Tensor, values: Tensor | None = None) -> bool:
+    double = any(x is not None and x.dtype == torch.float64 for x in (weight, values))
+    return synapse.plain and not double and kernels_of(weight) is native
+
+
 def _events_are_faster(
     kernel: str, density: float, synapse: Synapse, geometry: Geometry, weight: Tensor, values: Tensor | None = None
 ) -> bool:
-    double = any(x is not None and x.dtype == torch.float64 for x in (weight, values))
-    if not synapse.plain or double or kernels_of(weight) is not native:
+    if not _has_kernels(synapse, weight, values):
         return False
     return density < crossover.find_limit(kernel, geometry, values=values is not None)
 
@@ -94,7 +98,7 @@ def input_gradient(
     geometry = plan_synapse(synapse, input_shape, weight.shape).backward
     if isinstance(synapse, ConvSynapse) and synapse.native_backward:
         density = 0.0
-    if _events_are_faster(crossover.VALUED, density, synapse, geometry, weight):
+    if _has_kernels(synapse, weight) and density < crossover.find_gradient_limit(geometry, precision):
         rows_of_inputs = not isinstance(synapse, ConvTransposeSynapse)
         dtype = torch.float32 if precision.stochastic else precision.storage
         error = native.gather(grad, weight, None, geometry, input_shape, dtype, transposed=rows_of_inputs)

@@ -24,7 +24,7 @@ from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.engines.weight_gradient import count_weights
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
-from neuro_engine.kernels.crossover import GATHER, SCATTER, VALUED, find_limit, read_setting
+from neuro_engine.kernels.crossover import GATHER, SCATTER, VALUED, find_gradient_limit, find_limit, read_setting
 from neuro_engine.neuron import LIF
 from neuro_engine.precision import Precision
 from neuro_engine.surrogate import Surrogate, triangle
@@ -157,7 +157,7 @@ def _prepare_layer(
     limits = native.DensityLimits(
         find_limit(GATHER, shapes.forward, values=False),
         find_limit(VALUED, shapes.forward, values=True),
-        find_limit(VALUED, shapes.backward, values=False),
+        find_gradient_limit(shapes.backward, precision),
     )
     # Above a crossover that the user has set, a constant input goes to oneDNN. Another way would change the last bits
     multiply = precision.dense == torch.float32 and not constant

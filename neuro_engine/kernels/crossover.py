@@ -11,7 +11,10 @@ import functools
 import math
 import os
 
+import torch
+
 from neuro_engine.kernels import native
+from neuro_engine.precision import Precision
 
 GATHER, VALUED, SCATTER = "gather", "gather-valued", "scatter"
 """All of FP for spikes; FP's current for analog values, and BP; WG."""
@@ -50,6 +53,14 @@ def find_limit(kernel: str, geometry: native.Geometry, *, values: bool) -> float
     if kernel == SCATTER and geometry.has_few_rows and geometry.kh * geometry.kw > 9 and read_setting() is None:
         return max(_LARGE_KERNEL_CROSSOVER, crossover(kernel, geometry.c, geometry.oc))
     return crossover(kernel, geometry.c, geometry.oc)
+
+
+def find_gradient_limit(geometry: native.Geometry, precision: Precision) -> float:
+    """The `crossover` of BP. With Winograd's algorithm, the kernels are faster than oneDNN at any density."""
+    stores_halves = precision.storage == torch.float16 and not precision.stochastic
+    if stores_halves and read_setting() is None and native.suits_dense_winograd(geometry):
+        return math.inf
+    return find_limit(VALUED, geometry, values=False)
 
 
 def read_setting() -> str | None:

@@ -74,6 +74,8 @@ SIGNATURES: Final = {
     "collect": ("PqqqqPi", "i"),
     # whitened_adam.c
     "whitened_adam": ("Pqi", "i"),
+    # winograd.c
+    "suits_dense_winograd": ("P", "i"),
     # fixed.c
     "fixed_add": ("PPqqi", "I"),
     "fixed_scale": ("PPqd", ""),

@@ -112,7 +112,7 @@ def _chain(draw, neuron, norm, number_format):
 
 
 def _blocks(draw, neuron, norm, number_format):
-    """The same with residual blocks. In fp16, the first two layers are computed together with their pools."""
+    """The same with residual blocks. In fp16, neurons with only a membrane are computed together with their pools."""
     options = {"norm": norm, "neuron": neuron[0], "surrogate": neuron[1]}
 
     def conv(inputs, outputs, kernel, stride=1):
@@ -121,7 +121,7 @@ def _blocks(draw, neuron, norm, number_format):
     parts = {
         "first": layers.SpikingConv2d(2, 16, 5, 1, 2),
         "pool1": layers.MaxPool2d(2),
-        "second": layers.SpikingConv2d(16, 48, 3, 1, 1),
+        "second": conv(16, 48, 3),
         "pool2": layers.MaxPool2d(2),
         "identity": layers.BinaryResidual([conv(48, 24, 3), conv(24, 48, 3)]),
         "shortcut": layers.BinaryResidual([conv(48, 70, 3, 2), conv(70, 70, 3)], conv(48, 70, 1, 2)),

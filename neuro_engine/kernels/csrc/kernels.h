@@ -67,11 +67,13 @@ int narrow_scatter(const geometry *g, const void *x, int x_is_half, const void *
 void multiply(const float *x, const int32_t *starts, int64_t sums, const int32_t *terms, int64_t count,
               const float *rows, int64_t width, int add, float *out);
 
+enum { SPREAD_CHANNELS = 2 * UNIT };
+
 /* True if `spread` takes these values: all outputs of a row of three taps fit the registers. */
 INLINE int can_spread(const geometry *g, const target *to) {
-    return g->transposed && !to->n && g->kw == 3 && g->oc <= 2 * UNIT && g->oc && g->oh;
+    return g->transposed && !to->n && g->kw == 3 && g->oc <= SPREAD_CHANNELS && g->oc && g->oh;
 }
-int spread(const geometry *g, const void *x, int is_half, weights w, const target *to, int threads);
+int spread(const events *e, weights w, const target *to, int threads);
 
 int64_t neuron_tasks(int64_t pixels, int64_t c);
 int neuron_backward(const neuron *n, const void *grad, const void *membrane, void *grad_current, int is_half,

@@ -31,7 +31,7 @@ typedef struct {
     float *adapted;                /* the adaptation at each step, if there is one and BP needs it */
 } sequence;
 
-/* The maps of `single_spike_backward`, [steps][pixels][c]. Without a pool, they are those of `neuron_backward`. */
+/* The maps of `halves_backward`, [steps][pixels][c]. Without a pool, they are those of `neuron_backward`. */
 typedef struct {
     const half *grad, *membrane, *current;
     half *grad_current;
@@ -42,10 +42,8 @@ typedef struct {
     const uint16_t *winners; /* [steps][pixels][c / UNIT]: a bit for each neuron that gets its window's gradient */
 } spike_gradients;
 
-/* True if `single_spike_backward` takes these neurons. */
-INLINE int has_single_spikes(const neuron *n, int is_half, int64_t c) {
-    return is_half && c && c % LANES == 0 && !fires_several(n);
-}
+/* True for the usual maps of neurons, which have faster loops: halves whose channels fill their registers. */
+INLINE int has_whole_halves(int is_half, int64_t c) { return is_half && c && c % LANES == 0; }
 
 enum { BLOCK_NEURONS = 2048 }; /* approximate number of neurons in a task */
 
@@ -71,7 +69,7 @@ finisher fire_bits;
 int pool_bits(const geometry *g, uint16_t *bits, half *out, uint64_t *packed, int32_t *counts, int threads);
 int fire_normalised_bits(const layer *l, const half *current, const float *factors, int64_t of_step, half *membrane,
                          uint16_t *spikes, int64_t *fired, int threads);
-int single_spike_backward(const neuron *n, const spike_gradients *m, float *sums, int threads);
+int halves_backward(const neuron *n, const spike_gradients *m, float *sums, int threads);
 int sequence_tasks(const sequence *s);
 int fire_sequence(const sequence *given, const float *rows, const float *current, int constant, float *after,
                   int64_t *fired, int threads);

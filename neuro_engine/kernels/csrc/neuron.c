@@ -18,14 +18,14 @@ INLINE vec normalised(const currents *x, int64_t at, int64_t i, int64_t left) {
     return x->scale ? unfused(v * load(x->scale, i, 0, left)) + load(x->shift, i, 0, left) : v;
 }
 
-INLINE void forward_steps(const neuron *n, const currents *x, int has_skip, void *spikes, void *membrane, int is_half,
-                          int64_t *fired, int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end,
-                          float *state) {
+INLINE void forward_steps(const neuron *n, const currents *x, int has_skip, int whole, void *spikes, void *membrane,
+                          int is_half, int64_t *fired, int64_t steps, int64_t pixels, int64_t c, int64_t begin,
+                          int64_t end, float *state) {
     for (int64_t t = 0; t < steps; t++) {
         int64_t count = 0;
         for (int64_t p = begin; p < end; p++)
             for (int64_t i = 0; i < c; i += LANES) {
-                int64_t at = p * c + i, left = c - i;
+                int64_t at = p * c + i, left = whole ? LANES : c - i;
                 vec now = normalised(x, (x->constant ? 0 : t * pixels * c) + at, i, left);
                 if (has_skip) now += load(x->skip, t * pixels * c + at, x->skip_is_half, left);
                 count += fire(n, now, state + (p - begin) * (c + LANES) + i, !t, spikes, membrane,
@@ -35,11 +35,12 @@ INLINE void forward_steps(const neuron *n, const currents *x, int has_skip, void
     }
 }
 
-/* A test for a shortcut in the inner loop would slow down the layers that have none. */
-INLINE void forward(const neuron *n, const currents *x, void *spikes, void *membrane, int is_half, int64_t *fired,
-                    int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end, float *state) {
-    if (x->skip) forward_steps(n, x, 1, spikes, membrane, is_half, fired, steps, pixels, c, begin, end, state);
-    else forward_steps(n, x, 0, spikes, membrane, is_half, fired, steps, pixels, c, begin, end, state);
+/* A test for a shortcut in the inner loop would slow down the layers that have none. With `whole`, the channels fill
+ * their registers. */
+INLINE void forward(const neuron *n, const currents *x, int whole, void *spikes, void *membrane, int is_half,
+                    int64_t *fired, int64_t steps, int64_t pixels, int64_t c, int64_t begin, int64_t end, float *state) {
+    if (x->skip) forward_steps(n, x, 1, whole, spikes, membrane, is_half, fired, steps, pixels, c, begin, end, state);
+    else forward_steps(n, x, 0, whole, spikes, membrane, is_half, fired, steps, pixels, c, begin, end, state);
 }
 
 /* current [steps or 1][pixels][c], skip [steps][pixels][c] or NULL -> spikes, membrane [steps][pixels][c];
@@ -57,23 +58,23 @@ int neuron_forward(const neuron *n, const void *current, int current_is_half, in
             int64_t *count = fired + task * steps;
             neuron k = *n;
             currents x = given;
-            if (k.reset == HARD && is_half && x.is_half && x.scale) { /* faster for the common cases */
-                k.reset = HARD, x.is_half = 1;
-                forward(&k, &x, spikes, membrane, 1, count, steps, pixels, c, begin, end, state);
+#define FORWARD(WHOLE, IS_HALF) forward(&k, &x, WHOLE, spikes, membrane, IS_HALF, count, steps, pixels, c, begin, end, state)
+            if (has_whole_halves(is_half, c) && x.is_half && x.scale) { /* faster for the common cases */
+                x.is_half = 1;
+                if (k.reset == HARD) k.reset = HARD, FORWARD(1, 1);
+                else if (fires_several(&k)) k.reset = SOFT, FORWARD(1, 1);
+                else k.max_spikes = 1, FORWARD(1, 1);
             } else if (k.reset == HARD && is_half && !x.is_half && !x.scale) {
                 k.reset = HARD, x.is_half = 0, x.scale = NULL;
-                forward(&k, &x, spikes, membrane, 1, count, steps, pixels, c, begin, end, state);
+                FORWARD(0, 1);
             } else if (k.reset == HARD && !is_half && !x.is_half && !x.scale) {
                 k.reset = HARD, x.is_half = 0, x.scale = NULL;
-                forward(&k, &x, spikes, membrane, 0, count, steps, pixels, c, begin, end, state);
-            } else if (k.reset == SOFT && k.max_spikes == 1 && is_half && x.is_half && x.scale) {
-                k.reset = SOFT, k.max_spikes = 1, x.is_half = 1;
-                forward(&k, &x, spikes, membrane, 1, count, steps, pixels, c, begin, end, state);
+                FORWARD(0, 0);
             } else if (fires_several(&k) && is_half && !x.is_half && !x.scale) {
                 k.reset = SOFT, x.is_half = 0, x.scale = NULL;
-                forward(&k, &x, spikes, membrane, 1, count, steps, pixels, c, begin, end, state);
+                FORWARD(0, 1);
             } else {
-                forward(&k, &x, spikes, membrane, is_half, count, steps, pixels, c, begin, end, state);
+                FORWARD(0, is_half);
             }
         }
         free(state);
@@ -145,9 +146,9 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
                     int constant, const void *current, const float *more, float *total, float *sums, int32_t *nonzeros,
                     int64_t steps, int64_t pixels, int64_t c, int threads) {
     int64_t block = block_pixels(c), tasks = neuron_tasks(pixels, c), size = block * (c + LANES);
-    if (has_single_spikes(n, is_half, c) && !total) {
+    if (has_whole_halves(is_half, c) && !total) {
         const spike_gradients maps = {grad, membrane, current, grad_current, nonzeros, steps, pixels, c, constant, 0, NULL, NULL};
-        return single_spike_backward(n, &maps, sums, threads);
+        return halves_backward(n, &maps, sums, threads);
     }
     const both given = {more, total}, *uses = total ? &given : NULL;
     TEAM {

@@ -47,22 +47,23 @@ INLINE int takes_squares(const geometry *g, int is_half) {
     return LANES == 16 && is_half && g->kh == 3 && g->oc <= UNIT && g->c <= 3 * UNIT;
 }
 
-/* Like `gather`, for the values x of a map. A task is a band of lines of one image. */
-int spread(const geometry *g, const void *x, int is_half, weights w, const target *to, int threads) {
+/* Like `gather`, for the values of a map. A task is a band of lines of one image. */
+int spread(const events *e, weights w, const target *to, int threads) {
     enum { BAND = 16 };
+    const geometry *g = e->g;
+    const int is_half = e->kind == HALVES;
     const int64_t width = padded(g->oc), size = is_half ? sizeof(half) : sizeof(float), bands = (g->oh + BAND - 1) / BAND;
     const int64_t length = maximum(g->w * g->stride + 2, g->padding + g->ow) * width; /* a line with its borders */
     const int64_t together = takes_squares(g, is_half) ? 3 : 1; /* rows of taps */
     line *const add_line = together > 1 ? square_1_halves : lines[width / UNIT - 1][is_half];
     float *rows = scratch(g->kh * 3 * g->c * width * sizeof(float));
-    uint64_t *bits = find_events(g, x, is_half, threads);
     for (int64_t k = 0; rows && k < g->kh * 3 * g->c; k++) {
         const int64_t tap = k / g->c, taps = 3 * together;
         widen(w.rows, w.is_half, k * width, width, rows + ((tap / taps * g->c + k % g->c) * taps + tap % taps) * width);
     }
     TEAM {
         float *acc = scratch((BAND + 1) * length * sizeof(float));
-        failed = !rows || !bits || !acc;
+        failed = !rows || !acc;
         for (int64_t task; !failed && (task = take(&counter)) < g->n * bands;) {
             int64_t image = task / bands, top = task % bands * BAND, high = minimum(BAND, g->oh - top);
             memset(acc, 0, (high + 1) * length * sizeof(float)); /* the last line takes what falls outside the band */
@@ -73,7 +74,7 @@ int spread(const geometry *g, const void *x, int is_half, weights w, const targe
                     float *out[3];
                     for (int64_t k = 0; k < together; k++) out[k] = acc + (y + k < 0 ? high : minimum(y + k, high)) * length;
                     const int64_t first = (image * g->h + from) * g->w;
-                    add_line(g, (const char *)x + first * g->c * size, bits + first * words(g->c),
+                    add_line(g, (const char *)e->values + first * g->c * size, e->bits + first * words(g->c),
                              rows + ky * 3 * g->c * width, out);
                 }
             for (int64_t y = 0; y < high; y++)
@@ -82,7 +83,6 @@ int spread(const geometry *g, const void *x, int is_half, weights w, const targe
         }
         free(acc);
     }
-    free(bits);
     free(rows);
     return failed;
 }

@@ -344,12 +344,12 @@ static int gather_events(const events *e, weights w, const target *to, int apart
  * threads may finish the blocks of a pixel's channels. Returns 0, or 1 where memory ran out. */
 int gather_blocks(const geometry *g, int kind, const void *source, weights w, const target *to, int apart, int threads) {
     if (kind != BITS && is_narrow(g)) return narrow_gather(g, source, kind == HALVES, w, to, threads);
-    if (kind != BITS && can_spread(g, to)) return spread(g, source, kind == HALVES, w, to, threads);
     events e;
-    const int failed = !events_open(&e, g, kind, source, threads) ||
-                       (g->is_backward && w.is_half && to->is_half && suits_winograd(&e)
-                            ? winograd_gather(&e, w.rows, to, threads)
-                            : gather_events(&e, w, to, apart, threads));
+    int failed;
+    if (!events_open(&e, g, kind, source, threads)) failed = 1;
+    else if (g->is_backward && w.is_half && to->is_half && suits_winograd(&e)) failed = winograd_gather(&e, w.rows, to, threads);
+    else if (kind != BITS && can_spread(g, to)) failed = spread(&e, w, to, threads);
+    else failed = gather_events(&e, w, to, apart, threads);
     events_close(&e);
     return failed;
 }

@@ -562,12 +562,12 @@ static int membrane_gradient(const stage *s, const record *r, const void *grad, 
     const int is_half = (int)l->is_half;
     const int64_t pixels = count_outputs(g) / l->steps;
     const int64_t steps = l->steps * l->repeats, groups = count_groups(s);
-    if (is_pooled(s) || (groups > 1 && has_single_spikes(&l->neuron, is_half, g->oc))) {
+    if (is_pooled(s) || (groups > 1 && has_whole_halves(is_half, g->oc))) {
         const spike_gradients maps = {
             grad, r->membrane, r->current, w->stored, r->current ? NULL : w->nonzeros, steps, pixels, g->oc,
             l->repeats > 1, groups > 1, is_pooled(s) ? &s[1].l.forward : NULL, r[1].membrane,
         };
-        if (single_spike_backward(&l->neuron, &maps, w->sums, w->threads)) return 1;
+        if (halves_backward(&l->neuron, &maps, w->sums, w->threads)) return 1;
         add_tasks(w->sums, neuron_tasks(pixels, g->oc), groups * g->oc, w->totals);
     } else {
         if (neuron_backward(&l->neuron, grad, r->membrane, w->stored, is_half, l->repeats > 1, r->current, NULL, NULL,

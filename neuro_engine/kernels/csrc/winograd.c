@@ -20,19 +20,31 @@ INLINE int64_t count_squares(const geometry *g) { return g->n * divide_up(g->h, 
  * as so many squares. */
 static const double SPIKE_TIME = 1.4, VALUE_TIME = 2., WINOGRAD_TIME = 1.25, WEIGHT_SQUARES = 8.;
 
-int suits_winograd(const events *e) {
-    const geometry *g = e->g;
+/* With few channels, the transforms outweigh the products. `spread` is faster up to this density times its channels. */
+static const double SPREAD_LIMIT = 14.;
+
+/* `suits_winograd` for so many events. */
+static int is_faster(const geometry *g, int kind, int64_t count) {
     const int keeps_size = g->stride == 1 && g->padding == 1 && !g->more_above && g->oh == g->h && g->ow == g->w;
     const int64_t pixels = g->n * g->h * g->w;
-    if (g->kh != 3 || g->kw != 3 || !keeps_size || e->kind == FLOATS || !pixels || !g->oc) return 0;
+    if (g->kh != 3 || g->kw != 3 || !keeps_size || kind == FLOATS || !pixels || !g->oc) return 0;
     if (g->c % UNIT || g->oc % UNIT || maximum(g->c, g->oc) > MOST_CHANNELS) return 0;
-    int64_t count = 0;
-    for (int64_t i = 0; i < pixels * words(g->c); i++) count += __builtin_popcountll(e->bits[i]);
+    if (g->transposed && g->oc <= SPREAD_CHANNELS && is_sparse(count, g, SPREAD_LIMIT / (double)g->oc)) return 0;
     const double taps = (double)((3 * g->h - 2) * (3 * g->w - 2)) / (double)(g->h * g->w); /* that miss the padding */
-    const double followed = (double)count * (e->kind == BITS ? SPIKE_TIME : VALUE_TIME), tiled = (double)(pixels * g->c);
+    const double followed = (double)count * (kind == BITS ? SPIKE_TIME : VALUE_TIME), tiled = (double)(pixels * g->c);
     const double products = POINTS * ((double)count_squares(g) + WEIGHT_SQUARES) * (double)g->c;
     return WINOGRAD_TIME * products < taps * (followed < tiled ? followed : tiled);
 }
+
+int suits_winograd(const events *e) {
+    const geometry *g = e->g;
+    int64_t count = 0;
+    for (int64_t i = 0; g->kh == 3 && i < g->n * g->h * g->w * words(g->c); i++) count += __builtin_popcountll(e->bits[i]);
+    return is_faster(g, e->kind, count);
+}
+
+/* `suits_winograd` for a map of halves without any 0. */
+int suits_dense_winograd(const geometry *g) { return is_faster(g, HALVES, g->n * g->h * g->w * g->c); }
 
 /* The transforms of a line. Their points are 0, 1, -1, 2, -2 and infinity. */
 enum { OF_INPUTS, TO_POINTS, FROM_POINTS };

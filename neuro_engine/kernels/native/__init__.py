@@ -33,7 +33,7 @@ from neuro_engine.kernels.native.sequence import (
     sequence_backward,
     sequence_forward,
 )
-from neuro_engine.kernels.native.synapse import gather, layer_forward, scatter
+from neuro_engine.kernels.native.synapse import gather, layer_forward, scatter, suits_dense_winograd
 from neuro_engine.kernels.native.weights import arrange_weights, standardise, standardise_backward, to_half
 
 __all__ = [
@@ -73,6 +73,7 @@ __all__ = [
     "sequence_forward",
     "standardise",
     "standardise_backward",
+    "suits_dense_winograd",
     "supports",
     "supports_sequence",
     "tally",

@@ -183,3 +183,8 @@ def count_chunks(g: Geometry) -> int:
     for_threads = min(_PARTIALS // max(1, blocks), count // _MIN_PIXELS)
     for_precision = min(count // _LONGEST_SUM, _MAX_PARTIAL_BYTES // max(1, partial_bytes))
     return max(1, for_threads, for_precision)
+
+
+def suits_dense_winograd(geometry: Geometry) -> bool:
+    """True if BP takes a dense gradient in float16 by Winograd's algorithm."""
+    return bool(kernel("suits_dense_winograd")(ctypes.byref(geometry)))

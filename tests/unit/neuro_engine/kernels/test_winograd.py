@@ -3,15 +3,18 @@
 import pytest
 import torch
 
+from neuro_engine.engines import dispatch
 from neuro_engine.engines.plan import plan_synapse
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
+from neuro_engine.precision import FP16
 from neuro_engine.synapse import ConvSynapse, ConvTransposeSynapse
 from neuro_engine.threads import use_threads
 
 CONV, TRANSPOSED = ConvSynapse(1, 1), ConvTransposeSynapse(1, 1)
-# Images, inputs, outputs, rows, columns: squares that are cut off, one square an image, several blocks, two chunks
-SHAPES = [(2, 48, 16, 13, 18), (19, 80, 80, 4, 4), (1, 144, 32, 15, 12), (3, 48, 48, 23, 31)]
+# Images, inputs, outputs, rows, columns: squares that are cut off, one square an image, several blocks, two chunks,
+# few channels
+SHAPES = [(2, 48, 16, 13, 18), (19, 80, 80, 4, 4), (1, 144, 32, 15, 12), (3, 48, 48, 23, 31), (3, 16, 32, 9, 14)]
 
 
 @pytest.fixture(autouse=True)
@@ -58,6 +61,16 @@ def test_the_gradients_are_those_of_the_direct_sums_on_any_number_of_threads(sha
     use_threads(3)
     assert torch.equal(propagate(CONV, *operands), found[0])
     assert torch.equal(learn(*operands), found[1])
+
+
+@pytest.mark.parametrize("shape", [SHAPES[0], SHAPES[-1]])
+def test_a_layer_leaves_no_dense_gradient_to_torch(shape, monkeypatch):
+    x, weight, grad = draw(*shape)
+    monkeypatch.delenv("NEUROFED_CROSSOVER", raising=False)
+    monkeypatch.setattr(ConvSynapse, "input_gradient", None)
+    assert torch.equal(
+        dispatch.input_gradient(grad, 1.0, weight, x.shape, CONV, FP16), propagate(CONV, x, weight, grad)
+    )
 
 
 def test_dense_spikes_give_the_weight_gradient_of_their_values():

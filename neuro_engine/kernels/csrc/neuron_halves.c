@@ -1,5 +1,5 @@
-/* BP of neurons with one spike in half precision, where the channels fill their registers. That is the usual case of
- * `neuron_backward`. It can also take the gradient of a pool's output, which is then never spread over the map. */
+/* BP of neurons in half precision, where the channels fill their registers. That is the usual case of `neuron_backward`.
+ * It can also take the gradient of a pool's output, which is then never spread over the map. */
 #include "layer.h"
 
 /* A task's pixels, and its memory. */
@@ -10,11 +10,13 @@ typedef struct {
     float *state, *total;   /* [c / LANES][count][LANES] */
 } block;
 
-/* The gradient that reaches the membrane h from the next step, whose own gradient after the leak is dv. */
-INLINE vec through_reset(const neuron *n, vec h, vec phi, vec dv) {
-    const vec kept = n->reset == HARD ? unless_reaching(h, n->threshold, dv) : dv;
-    if (n->detach || n->reset == NONE) return kept;
-    return kept - unfused(dv * (n->reset == HARD ? h : splat(n->drop))) * phi;
+/* The gradient of the membrane h, from that of its spikes, and from that of the membrane after the reset. */
+INLINE vec find_membrane_gradient(const neuron *n, vec h, vec ds, vec dv) {
+    const vec phi = surrogate(above_threshold(h, n), n);
+    if (fires_several(n)) return unfused((n->detach ? ds : ds - unfused(dv * n->drop)) * phi) + dv; /* rounds as neuron.py */
+    vec through = n->reset == HARD ? unless_reaching(h, n->threshold, dv) : dv;
+    if (!n->detach && n->reset != NONE) through -= unfused(dv * (n->reset == HARD ? h : splat(n->drop))) * phi;
+    return unfused(ds * phi) + through;
 }
 
 /* One register of channels, from channel i on, at step t. Its sums stay in registers. */
@@ -33,8 +35,7 @@ INLINE void run_strip(const neuron *n, const spike_gradients *m, const block *b,
         __builtin_prefetch(by_spike + (ahead >> shift));
         vec h = load_half(m->membrane + at), ds = load_half(by_spike);
         if (is_pooled) ds = select_lanes(m->winners[(uint64_t)at / UNIT] >> (LANES < UNIT ? i % UNIT : 0), ds);
-        const vec phi = surrogate(h - n->threshold, n);
-        const vec dh = unfused(ds * phi) + through_reset(n, h, phi, load_float(state));
+        const vec dh = find_membrane_gradient(n, h, ds, load_float(state));
         store_float(state, n->leak * dh);
         vec g = unfused(dh * n->gain);
         if (m->constant) store_float(total, g = g + load_float(total));
@@ -59,11 +60,11 @@ SEPARATE void run_known(neuron n, spike_gradients m, block b) {
     if (is_default(&n) && !m.current && m.nonzeros && !m.constant) {
         n.reset = HARD, n.detach = 1, n.surrogate = TRIANGLE, m.current = NULL, m.constant = 0;
         run_block(n, m, b);
-    } else if (n.surrogate == TRIANGLE) {
-        n.surrogate = TRIANGLE;
+    } else if (n.surrogate == TRIANGLE && !fires_several(&n)) {
+        n.surrogate = TRIANGLE, n.max_spikes = 1;
         run_block(n, m, b);
-    } else if (n.surrogate == ATAN) {
-        n.surrogate = ATAN;
+    } else if (n.surrogate == ATAN && !fires_several(&n)) {
+        n.surrogate = ATAN, n.max_spikes = 1;
         run_block(n, m, b);
     } else {
         run_block(n, m, b);
@@ -71,7 +72,7 @@ SEPARATE void run_known(neuron n, spike_gradients m, block b) {
 }
 
 /* sums [tasks][steps with `each_step`, or else 1][2][c] are those of `neuron_backward`. */
-int single_spike_backward(const neuron *n, const spike_gradients *m, float *sums, int threads) {
+int halves_backward(const neuron *n, const spike_gradients *m, float *sums, int threads) {
     const int64_t most = block_pixels(m->c), of_task = (m->each_step ? m->steps : 1) * 2 * m->c;
     TEAM {
         float *state = scratch(2 * most * m->c * sizeof(float));
