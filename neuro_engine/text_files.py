@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import codecs
 import io
-import json
 import re
-import tomllib
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, BinaryIO, Final, TextIO
+
+from neuro_engine.nesting import parse_json, parse_toml
 
 MAX_BYTES: Final = 1 << 28
 """Largest size of a file, ten times that of published lists and captions."""
@@ -70,16 +69,9 @@ def read_text(path: Path, max_bytes: int = MAX_BYTES) -> str:
 
 def read_toml(path: Path) -> dict[str, Any]:
     """Read the tables of a TOML file. Errors are as in `read_text`."""
-    return dict(_parse(tomllib.loads, read_text(path, MAX_TOML_BYTES)))
+    return parse_toml(read_text(path, MAX_TOML_BYTES))
 
 
 def read_json(path: Path) -> Any:
     """Read a JSON file. Errors are as in `read_text`."""
-    return _parse(json.loads, read_text(path))
-
-
-def _parse(parse: Callable[[str], Any], text: str) -> Any:
-    try:
-        return parse(text)
-    except RecursionError:
-        raise ValueError("it is nested too deeply") from None
+    return parse_json(read_text(path))

@@ -18,6 +18,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from neuro_engine.nesting import parse_json
 from neurofed import errors
 from neurofed.errors import ConfigError, LinkError, UnfitError
 from neurofed.security.options import NETWORK_VARIABLES
@@ -313,7 +314,7 @@ class LocalFleet:
         answer = self._forks.stdout.readline()
         if not answer:
             raise LinkError("the process that starts the aggregator and the workers has ended: see its messages above")
-        found: int | None = json.loads(answer)
+        found: int | None = parse_json(answer)
         return found
 
     def _await_address(self, aggregator: int, address_file: Path, log_start: int) -> str:

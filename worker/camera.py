@@ -11,6 +11,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, NeuroFedError, StorageError
 from neurofed.storage.files import write_atomically
 from neurofed.storage.temporary import temporary_file
@@ -160,7 +161,7 @@ class BoardCamera:
 
     def _read_crop(self) -> Crop:
         try:
-            return parse_crop(json.loads(self._settings.read_bytes())["crop"])
+            return parse_crop(parse_json(self._settings.read_bytes())["crop"])
         except (OSError, ValueError, TypeError, KeyError, ConfigError) as error:
             if not isinstance(error, FileNotFoundError):
                 _LOG.warning(

@@ -15,6 +15,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from neuro_engine.core_group import CoreGroup
+from neuro_engine.nesting import parse_json
 from neuro_engine.network import SpikingNetwork
 from neurofed.codecs import choose
 from neurofed.codecs.base import Context, Model
@@ -162,7 +163,7 @@ def main() -> None:
     with contextlib.suppress(OSError):  # if memory runs out, Linux ends this process, and not the aggregator
         Path("/proc/self/oom_score_adj").write_text("1000")
     try:
-        answer = asdict(estimate(spec.from_run_config(json.load(sys.stdin))))
+        answer = asdict(estimate(spec.from_run_config(parse_json(sys.stdin.read()))))
     except NeuroFedError as error:
         answer = {"error": str(error)}
     json.dump(answer, sys.stdout)

@@ -10,7 +10,6 @@ not wait for batch norms, and was not repeated.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -25,6 +24,7 @@ from neuro_engine.cost.gpu import Variant, gpu_cost
 from neuro_engine.cost.networks import NetworkShape, network
 from neuro_engine.cost.sparsity import GRADIENT_DENSITY, SPIKE_RATE, Sparsity
 from neuro_engine.cost.synthetic import synthetic_trace
+from neuro_engine.nesting import parse_json
 from neuro_engine.studies.claims import (
     TFLOPS_PER_W,
     Claims,
@@ -202,7 +202,7 @@ def load_densities(name: str) -> Sparsity:
     """The stored densities of a network, or else the assumed ones."""
     if not (file := find_densities(name)).is_file():
         return SPARSITY
-    stored = json.loads(file.read_text(encoding="utf-8"))
+    stored = parse_json(file.read_text(encoding="utf-8"))
     return Sparsity.from_table(stored["sparsity"], stored["origin"])
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Annotated, Any, Final
 
+from neuro_engine.nesting import parse_json
 from neurofed.api.options import Settings, StrPath, to_python_value
 from neurofed.errors import ConfigError
 from neurofed.options import spec
@@ -74,7 +75,7 @@ def load_population(source: StrPath | Mapping[str, Any] | None, count: int, chip
         data = read(Path(source))
     else:
         try:
-            entries = json.loads(json.dumps({**source}, default=to_python_value))
+            entries = parse_json(json.dumps({**source}, default=to_python_value))
         except (TypeError, ValueError):
             raise ConfigError(f"population: expected a TOML file or a dict like it, got {source!r:.80}") from None
         data = resolve_trace(entries, Path())

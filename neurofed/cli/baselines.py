@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import functools
-import json
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
 import click
 
+from neuro_engine.nesting import parse_json
 from neurofed.api.baselines import train_with_progress
 from neurofed.api.interrupts import stop_on_interrupt
 from neurofed.errors import StoppedError
@@ -36,4 +36,4 @@ def run_baselines(folder: Path, data: LocalData | None, devices: Sequence[str], 
 
     with stop_on_interrupt(stop):
         train_with_progress(folder, data, devices, functools.partial(click.echo, err=True), processes)
-    return str(json.loads((folder / REPORT_FILE).read_text("utf-8"))["baselines"]["verdict"])
+    return str(parse_json((folder / REPORT_FILE).read_text("utf-8"))["baselines"]["verdict"])

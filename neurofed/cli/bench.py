@@ -14,6 +14,7 @@ from typing import Any
 
 import click
 
+from neuro_engine.nesting import parse_json
 from neurofed.cli.options import json_option
 from neurofed.errors import MachineError, UnknownNameError, nearest
 
@@ -81,5 +82,5 @@ def _run_benchmark(name: str, quick: bool, verbose: bool) -> dict[str, Any] | No
         if done.returncode or not file.exists():
             click.echo(f"  {name} failed: {(done.stderr.strip() or 'no results').splitlines()[-1]}", err=True)
             return None
-        result: dict[str, Any] = json.loads(file.read_text())
+        result: dict[str, Any] = parse_json(file.read_text())
         return result

@@ -17,6 +17,7 @@ import signal
 import sys
 from pathlib import Path
 
+from neuro_engine.nesting import parse_json
 from neurofed import cli
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 
@@ -34,7 +35,7 @@ def main() -> None:
     _preload_modules(_AGGREGATOR_MODULES)
     running: set[int] = set()
     for line in iter(sys.stdin.readline, ""):
-        request = json.loads(line)
+        request = parse_json(line)
         answer = _poll_exit_code(request, running) if isinstance(request, int) else _fork_command(request, running)
         sys.stdout.write(json.dumps(answer) + "\n")
         sys.stdout.flush()

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 import signal
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from neuro_engine.nesting import parse_json
 from neurofed.cluster.containers import engine_errors
 from neurofed.cluster.layout import (
     DATA_MOUNT,
@@ -224,7 +224,7 @@ class ContainerFederation:
                 with engine_errors("asking the aggregator"):
                     answer: Any = container.exec_run(["entrypoint", "workers", "--json"], demux=True)
                 if answer.exit_code == 0:
-                    return {entry["name"]: entry for entry in json.loads(answer.output[0])}
+                    return {entry["name"]: entry for entry in parse_json(answer.output[0])}
         return {}
 
     def _build_status(self, container: Container, seen: dict[str, dict[str, Any]]) -> ContainerStatus:

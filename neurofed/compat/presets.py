@@ -7,12 +7,12 @@ The exception is a preset that gets another network: an entry with `marks` lets 
 from __future__ import annotations
 
 import functools
-import tomllib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from neuro_engine.nesting import parse_toml
 from neurofed.compat.modules import OWN_FORWARD
 from neurofed.compat.versions import is_older
 from neurofed.options.settings import format_value, key_to_field
@@ -114,4 +114,4 @@ def _read_preset(workload: str, preset: str) -> dict[str, str]:
 
 @functools.cache
 def _load_presets() -> dict[str, Any]:
-    return tomllib.loads(Path(__file__).with_name("presets_0_9.toml").read_text())
+    return parse_toml(Path(__file__).with_name("presets_0_9.toml").read_text())

@@ -19,6 +19,7 @@ from typing import Final
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
+from neuro_engine.nesting import require_shallow_json
 from neurofed.errors import DataError, RunStateError, StorageError
 from neurofed.events.fold import advance, fold_all
 from neurofed.events.history import SnapshotHistory
@@ -355,8 +356,9 @@ def _replay(path: Path, store: SnapshotStore) -> tuple[Snapshot, int]:
 
 def _parse_event(line: Line, path: Path) -> Event:
     try:
+        require_shallow_json(line.text)
         event = json_format.Parse(line.text, Event(), ignore_unknown_fields=True)
-    except (json_format.ParseError, UnicodeDecodeError, RecursionError) as error:
+    except (json_format.ParseError, ValueError) as error:
         place = f"{path}, line {find_line_number(path, line)}"
         raise DataError(f"{place} is not an event in JSON ({error}): repair or delete the line") from error
     if event.seq < 1:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from neuro_engine.nesting import parse_json
 from neurofed import metrics
 from neurofed.errors import DataError
 from neurofed.events.summary import EVALUATED_BY_WORKERS
@@ -95,7 +96,7 @@ def read_simulation_options(folder: Path) -> JsonObject:
         DataError: if the simulation's file is damaged.
     """
     try:
-        plan = json.loads((folder / SIMULATION_FILE).read_text())["plan"]
+        plan = parse_json((folder / SIMULATION_FILE).read_text())["plan"]
         population = dict(plan.get("population", {}))
         groups = population.pop("clients", [])
         if windows := population.pop("windows", None):  # too long for a table

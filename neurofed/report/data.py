@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
+from neuro_engine.nesting import parse_json
 from neurofed import metrics
 from neurofed.events.costs import compute_round_costs, compute_worker_costs
 from neurofed.events.summary import (
@@ -491,8 +491,8 @@ def _get_finite(values: Mapping[str, float], name: str) -> float | None:
 
 def _decode_setting(setting: str) -> object:
     try:
-        return json.loads(setting, parse_constant=str, parse_float=_parse_finite_float)
-    except (ValueError, RecursionError):
+        return parse_json(setting, parse_constant=str, parse_float=_parse_finite_float)
+    except ValueError:
         return setting
 
 

@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import CredentialsError, TokenError
 from neurofed.security.identity import NAME_PATTERN
 from neurofed.security.private import read_secret, write_private
@@ -59,9 +60,9 @@ class JoinToken:
             CredentialsError: if it is missing, malformed, or readable by other users.
         """
         try:
-            fields = json.loads(read_secret(path, "a join token"))
+            fields = parse_json(read_secret(path, "a join token"))
             token = cls(**fields)
-        except (ValueError, TypeError, RecursionError):
+        except (ValueError, TypeError):
             token = None
         if token is None or not all(isinstance(value, str) for value in asdict(token).values()):
             raise CredentialsError(f"{path} is not a token file: create one with `neurofed provision token`")
@@ -205,7 +206,7 @@ class TokenStore:
         return self._folder / f"{token_hash}.json"
 
     def _read(self, token_hash: str) -> TokenRecord:
-        entry = json.loads(self._path(token_hash).read_bytes())
+        entry = parse_json(self._path(token_hash).read_bytes())
         try:
             first_holder = {entry["used_by"]: entry["name"]} if entry["used_by"] else {}
             return TokenRecord(

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import json
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from neuro_engine.nesting import parse_json
 from neurofed.storage.frozen_store import read_piece
 from neurofed.transport.buffers import Checksum
 from neurofed.transport.framing import CHUNK_BYTES, MIN_CHUNK_BYTES
@@ -75,10 +75,10 @@ def _list_places(path: Path) -> list[tuple[int, int]]:
     if header_bytes > _MAX_HEADER_BYTES:
         return []
     try:
-        header = json.loads(read_piece(path, _LENGTH_BYTES, header_bytes)[0])
+        header = parse_json(read_piece(path, _LENGTH_BYTES, header_bytes)[0])
         ranges = [entry["data_offsets"] for name, entry in header.items() if name != "__metadata__"]
         places = [(data_offset + int(start), int(end) - int(start)) for start, end in ranges]
-    except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError):
+    except (ValueError, KeyError, TypeError, AttributeError, OverflowError):
         return []
     large = [(offset, size) for offset, size in places if size >= MIN_CHUNK_BYTES and 0 < offset <= file_bytes - size]
     return sorted(large, key=lambda place: -place[1])[:_MAX_TENSORS]

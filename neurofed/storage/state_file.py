@@ -16,6 +16,7 @@ import numpy as np
 import numpy.typing as npt
 import safetensors
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import DataError
 from neurofed.storage.files import write_atomically
 from neurofed.transport.buffers import Checksum
@@ -75,12 +76,12 @@ def read(path: Path) -> tuple[dict[str, Array], dict[str, Any]]:
     try:
         with safetensors.safe_open(os.fspath(path), framework="numpy") as file:
             header = file.metadata() or {}
-            order = json.loads(header["order"])
+            order = parse_json(header["order"])
             arrays = {name: file.get_tensor(name) for name in order}
             whole = len(arrays) == len(file.keys())
         if not whole or _compute_checksum(header["facts"] + header["order"], arrays) != header["xxh3_128"]:
             raise ValueError("the checksum is wrong")
-        return arrays, json.loads(header["facts"])
+        return arrays, parse_json(header["facts"])
     except (OSError, ValueError, KeyError, TypeError, safetensors.SafetensorError) as error:
         raise DataError(f"the state file {path} is missing or damaged: {error}") from error
 

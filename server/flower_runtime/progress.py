@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import logging
 
+from neuro_engine.nesting import parse_json
 from neurofed.events.fold import fold
 from neurofed.report.lines import SnapshotChanges, format_round
 from neurofed.report.summary import list_summary_lines
@@ -38,7 +38,7 @@ def log_summary(run: Run) -> None:
     path = run.folder / REPORT_FILE
     if not path.is_file():  # the disk is full
         return
-    summary = json.loads(path.read_bytes())["summary"]
+    summary = parse_json(path.read_bytes())["summary"]
     for line in list_summary_lines(summary):
         _LOG.info("%s", line)
     for warning in summary["warnings"]:

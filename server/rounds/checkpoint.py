@@ -7,7 +7,6 @@ strategy, and a digest. A file is either complete or does not exist. So after a 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import re
 import threading
@@ -16,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import CheckpointError, DataError, StorageError
 from neurofed.storage import state_file
 from neurofed.storage.files import convert_write_errors, remove_temporaries, sync_folder, write_atomically
@@ -314,7 +314,7 @@ def _parse_round(path: Path) -> int:
 def _identify_model(path: Path) -> tuple[int, bool] | None:
     """The round of a checkpoint's model, and whether it is finished. None if the file's header is damaged."""
     try:
-        facts = json.loads(state_file.read_facts_text(path))
+        facts = parse_json(state_file.read_facts_text(path))
         checkpoint = Checkpoint(facts["round"], {}, facts["state"])
         return checkpoint.model_round, checkpoint.is_finished
     except (ValueError, KeyError, TypeError, AttributeError):

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import functools
-import json
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from neuro_engine.nesting import parse_json
 from neurofed import units
 from neurofed.report.data import JsonObject
 from neurofed.security.expiry import CertificateExpiry
@@ -39,7 +39,7 @@ class Alert(NamedTuple):
 def load_alerts() -> dict[str, Alert]:
     """The alerts by name."""
     found = _ALERT_PATTERN.findall(ALERTS_FILE.read_text("utf-8"))
-    return {name: Alert(severity, json.loads(summary), json.loads(action)) for name, severity, summary, action in found}
+    return {name: Alert(severity, parse_json(summary), parse_json(action)) for name, severity, summary, action in found}
 
 
 def find_alerts(

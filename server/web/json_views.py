@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import Any, Final
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
+from neuro_engine.nesting import parse_json
 from neurofed import metrics
 from neurofed.events.preparation import compute_fraction, describe_features, describe_preparation
 from neurofed.events.summary import WORKER_SYMBOLS, find_worker_states, samples_per_s, steps_per_s, worker_condition
@@ -105,7 +105,7 @@ def classes_view(snapshot: Snapshot) -> JsonObject:
 @lru_cache(maxsize=8)
 def draw_step_view(step_json: str) -> JsonObject:
     """The pictures of a report's `step`, which is given as JSON. All viewers ask for the same ones."""
-    about, pictures, bottleneck = draw_step(json.loads(step_json))
+    about, pictures, bottleneck = draw_step(parse_json(step_json))
     views = [
         {**picture._asdict(), "drawings": {screen: drawing.to_svg() for screen, drawing in picture.drawings.items()}}
         for picture in pictures

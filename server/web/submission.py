@@ -14,6 +14,7 @@ from typing import Any, Final
 from google.protobuf.json_format import ParseDict, ParseError
 
 from neuro_engine.chip import available
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, NeuroFedError, RunStateError
 from neurofed.events.summary import is_over
 from neurofed.options import spec
@@ -45,12 +46,12 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
         ConfigError: if the text is not JSON, or a field is unknown or has a wrong value.
     """
     try:
-        fields = json.loads(body)
+        fields = parse_json(body)
         if not isinstance(fields, dict):
             raise TypeError(type(fields).__name__)
         settings = spec.parse_settings(_require_list(fields.pop("set", [])))
         run = ParseDict(fields, spec.default_spec())
-    except (ValueError, RecursionError, AttributeError, TypeError, ParseError) as error:
+    except (ValueError, AttributeError, TypeError, ParseError) as error:
         raise ConfigError(f"the request is not a JSON object with fields of RunSpec: {error}") from None
     _add_settings(run, settings)
     if run.data and "workload" not in fields and not takes_private_data(run.workload, run.preset):
@@ -198,7 +199,7 @@ class Estimator:
                 self._process = None
         if process.returncode:
             raise RunStateError("the estimate was interrupted; try again")
-        answer: dict[str, Any] = json.loads(output)
+        answer: dict[str, Any] = parse_json(output)
         if "error" in answer:
             raise ConfigError(answer["error"])
         return answer

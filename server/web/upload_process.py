@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from PIL import Image
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import DataError, NeuroFedError
 from neurofed.storage.temporary import temporary_file
 from neurofed.system.memory import is_shortage, limit_growth
@@ -111,7 +112,7 @@ def main() -> None:
     with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as answers:
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # a workload may print
         for line in sys.stdin.buffer:
-            run_folder, ending, size_bytes = json.loads(line)
+            run_folder, ending, size_bytes = parse_json(line)
             status, answer = _answer_request(Path(run_folder), ending, sys.stdin.buffer.read(size_bytes))
             body = json.dumps(answer, allow_nan=False).encode()
             answers.write(json.dumps([status, len(body)]).encode() + b"\n" + body)

@@ -20,6 +20,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 
+from neuro_engine.nesting import parse_json
 from neurofed import units
 from neurofed.errors import ConfigError
 from neurofed.storage.temporary import make_temporary_folder
@@ -130,7 +131,7 @@ class _Child:
         requests.write(json.dumps([str(run_folder), ending, len(content)]).encode() + b"\n")
         requests.write(content)
         await requests.drain()
-        status, size_bytes = json.loads(await answers.readuntil())
+        status, size_bytes = parse_json(await answers.readuntil())
         return status, await answers.readexactly(size_bytes)
 
     async def _stop_when_idle(self) -> None:

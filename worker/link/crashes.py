@@ -9,6 +9,7 @@ import logging
 from pathlib import Path
 from typing import Final
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import UnfitError
 from neurofed.system.deployment import read_deployment
 from neurofed.system.memory import SMALLER_SETTINGS, read_limit_bytes
@@ -47,7 +48,7 @@ class CrashRecord:
     def _read(self) -> None:
         with self._path.open("r+") as file:
             fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            stored = json.load(file)
+            stored = parse_json(file.read())
             self._path.unlink()
         self._task_id = str(stored["task"])
         crashes = int(stored["crashes"]) + 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import json
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -11,6 +10,7 @@ import numpy as np
 from flwr.app import ArrayRecord, ConfigRecord, Context, Message, RecordDict
 from flwr.clientapp.typing import ClientAppCallable
 
+from neuro_engine.nesting import parse_json
 from neurofed import codecs, flower
 from neurofed.codecs import Context as Encoding
 from neurofed.codecs.base import digest
@@ -131,5 +131,5 @@ class _ModelExchange:
 @functools.lru_cache(maxsize=4)
 def _choose_codecs_and_seed(key: str) -> tuple[codecs.Codecs, int]:
     """The codecs and the seed of a run. Cached, because a simulation has thousands of clients."""
-    run = spec.from_run_config(json.loads(key))
+    run = spec.from_run_config(parse_json(key))
     return codecs.choose(run.codec, spec.settings_of(run, "codec"), run.workers), run.seed

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import math
 import re
 from collections import deque
@@ -19,6 +18,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, DataError, RunStateError
 from neurofed.web.repeats import AnswerRepeats
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
@@ -282,8 +282,8 @@ def _view(prediction: Prediction | None, top: int) -> dict[str, Any] | None:
 def _take_json(change: _Change) -> Callable[[Request], Awaitable[Response]]:
     async def handle(request: Request) -> Response:
         try:
-            fields = json.loads(await read_body(request, _MAX_BODY_BYTES))
-        except (ValueError, RecursionError):
+            fields = parse_json(await read_body(request, _MAX_BODY_BYTES))
+        except ValueError:
             fields = None
         if not isinstance(fields, dict):
             raise ConfigError("the request's content is not a JSON object")

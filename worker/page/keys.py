@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import StorageError
 from neurofed.storage.files import write_atomically
 
@@ -28,7 +29,7 @@ class ClassKeys:
         """By key. A class that is gone stays until its key is needed, so it has the same key if it returns."""
         if self._path:
             with contextlib.suppress(OSError, ValueError, TypeError):
-                stored = json.loads(self._path.read_bytes())
+                stored = parse_json(self._path.read_bytes())
                 self._classes = {key: str(stored[key]) for key in KEYS if key in stored}
 
     def assign(self, names: Sequence[str]) -> dict[str, str]:

@@ -8,7 +8,6 @@ weights in `blend.json` are fitted by `python -m benchmarks.pictures.fit_blend`.
 from __future__ import annotations
 
 import functools
-import json
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,6 +15,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
+from neuro_engine.nesting import parse_json
 from workloads.data.resampling import enlarge, gaussian_blur, keys_cubic, lanczos3, triangle
 
 FACTOR = 2
@@ -81,4 +81,4 @@ def extract_features(known: Tensor, images: Tensor, model: Callable[[Tensor], Te
 
 @functools.cache
 def _load_weights() -> Tensor:
-    return torch.tensor(json.loads(WEIGHTS.read_text()), dtype=torch.float64)
+    return torch.tensor(parse_json(WEIGHTS.read_text()), dtype=torch.float64)

@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from neuro_engine.geometry import Geometry
+from neuro_engine.nesting import parse_json
 from neuro_engine.trace import Engine, EngineCount, TensorClass, TensorCount, Trace
 from neurofed.errors import DataError
 from workloads.data.private.cached_reading import read_feature_input
@@ -39,7 +40,7 @@ def _encode_trace(trace: Trace) -> Array:
 
 def _decode_trace(content: Array) -> Trace:
     trace = Trace()
-    trace.steps, trace.samples, shapes, counts = json.loads(content.tobytes())
+    trace.steps, trace.samples, shapes, counts = parse_json(content.tobytes())
     for layer, fields in shapes.items():
         trace.describe(layer, Geometry(**_restore_types(fields)))
     for layer, engine, fields in counts:

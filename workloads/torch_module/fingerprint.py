@@ -12,6 +12,7 @@ import numpy as np
 import torch
 from torch.utils._pytree import tree_leaves
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError
 from workloads.data.torch_datasets import Collate, TorchDataset, spread_indices
 from workloads.training.random_state import preserve_random_state
@@ -34,7 +35,7 @@ def require_same_data(own: str, aggregators: str) -> None:
     """Compare two results of `compute_fingerprint`. Raises `ConfigError` if the data differ."""
     if own == aggregators:
         return
-    (size, numbers), (other_size, other_numbers) = json.loads(own), json.loads(aggregators)
+    (size, numbers), (other_size, other_numbers) = parse_json(own), parse_json(aggregators)
     are_close = len(numbers) != len(other_numbers) or np.allclose(numbers, other_numbers, rtol=0, atol=_TOLERANCE)
     if size != other_size or not are_close:
         detail = f"{size} examples here, {other_size} there" if size != other_size else "in their values"

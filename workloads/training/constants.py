@@ -12,6 +12,7 @@ from typing import Final
 import numpy as np
 import safetensors.numpy
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import DataError
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.transport.record_names import BASE_FILE, EARLY_LAYERS, FROZEN_FILE
@@ -54,7 +55,7 @@ def store_early_layers(run_folder: Path, model: Mapping[str, Array], names: Cont
 def restore_early_layers(model: Mapping[str, Array], digest: str) -> dict[str, Array]:
     """The model with the tensors of `store_early_layers`, in its original order."""
     tensors = {**_load_file(digest), **model}
-    return {name: tensors[name] for name in json.loads(tensors[_ORDER].tobytes())}
+    return {name: tensors[name] for name in parse_json(tensors[_ORDER].tobytes())}
 
 
 def _store_file(run_folder: Path, tensors: Mapping[str, Array]) -> str:

@@ -11,6 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from neuro_engine.nesting import parse_json, require_shallow_json
 from neurofed.transport.tensors import Array
 
 _LAYOUT, _BYTES = "attributes/layout", "attributes/bytes"
@@ -30,6 +31,9 @@ def pack_values(values: Mapping[str, Any]) -> dict[str, Array]:
     for name, value in values.items():
         try:
             encoded[name] = _encode(value, data)
+            require_shallow_json(json.dumps({"values": {name: encoded[name]}}).encode())  # or it could not be read
+        except (ValueError, RecursionError):
+            raise NotStorableError(f"{name!r} holds lists or dicts that are nested too deeply") from None
         except NotStorableError as error:
             raise NotStorableError(f"{name!r} holds a value of the type {error}") from None
     return _join({"values": encoded}, data)
@@ -55,7 +59,7 @@ def _join(layout: Mapping[str, Any], data: bytearray) -> dict[str, Array]:
 
 
 def _read_layout(arrays: Mapping[str, Array]) -> dict[str, Any]:
-    return dict(json.loads(arrays[_LAYOUT].tobytes())) if _LAYOUT in arrays else {}
+    return dict(parse_json(arrays[_LAYOUT].tobytes())) if _LAYOUT in arrays else {}
 
 
 def _encode(value: Any, data: bytearray) -> Any:

@@ -6,7 +6,6 @@ graph.
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -17,6 +16,7 @@ from neuro_engine.cost.networks.window import Window
 from neuro_engine.geometry import Geometry
 from neuro_engine.interop.nir_wiring import Wiring, inline_subgraphs, read_wiring
 from neuro_engine.layer_names import prefix_errors
+from neuro_engine.nesting import parse_json
 
 _FIRING_KINDS, _INTEGRATING_KINDS = ("LIF", "IF", "CubaLIF"), ("LI", "I")
 _SYNAPSE_KINDS = ("Linear", "Affine", "Conv2d")
@@ -159,7 +159,7 @@ class _GraphReader:
 def _has_analog_input(node: Any) -> bool:
     """Whether the metadata that `to_nir` wrote say that the neurons' synapse takes analog values."""
     text = getattr(node, "metadata", {}).get(_METADATA_KEY)
-    return text is not None and bool(json.loads(text)["analog_input"])
+    return text is not None and bool(parse_json(text)["analog_input"])
 
 
 def _to_integers(values: Any) -> tuple[int, ...]:

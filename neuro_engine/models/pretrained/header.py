@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
+
+from neuro_engine.nesting import parse_json
 
 MAX_FILE_BYTES = 1 << 29
 """Largest file of weights, before or after the conversion. ResNet-152 has 242 MB in float32."""
@@ -58,9 +59,9 @@ def read_header(file: bytes | Path, max_file_bytes: int = MAX_FILE_BYTES) -> Hea
     start = read_bytes(file, _LENGTH_BYTES + _MAX_HEADER_BYTES, max_file_bytes)
     length = int.from_bytes(start[:_LENGTH_BYTES], "little")
     try:
-        entries = json.loads(start[_LENGTH_BYTES : _LENGTH_BYTES + length])
+        entries = parse_json(start[_LENGTH_BYTES : _LENGTH_BYTES + length])
         metadata = dict(entries.pop("__metadata__", None) or {})
         shapes = {name: tuple(map(int, entry["shape"])) for name, entry in entries.items()}
         return Header(shapes, {name: str(entry["dtype"]) for name, entry in entries.items()}, metadata)
-    except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
+    except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
         raise ValueError("it is not a safetensors file") from None

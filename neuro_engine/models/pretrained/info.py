@@ -12,6 +12,7 @@ from typing import Any
 from neuro_engine.models.pretrained.header import Header, Shape, read_header
 from neuro_engine.models.pretrained.layout import ConvLayout, ResNetLayout, count_heads
 from neuro_engine.models.registry import InputSpec
+from neuro_engine.nesting import parse_json
 
 METADATA_KEY = "neurofed.backbone"
 CONVERSION_VERSION = 2
@@ -100,13 +101,13 @@ def read_info(file: bytes | Path) -> BackboneInfo:
 
 def _parse_metadata(header: Header) -> BackboneInfo:
     try:
-        fields = json.loads(header.metadata[METADATA_KEY])
+        fields = parse_json(header.metadata[METADATA_KEY])
         if fields.pop("format") in (_PLAIN_FORMAT, _CLIP_FORMAT):
             for name, kind in (("input", InputSpec), ("layout", ResNetLayout)):
                 values: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in fields[name].items()}
                 fields[name] = kind(**values)
             return _check_fields(BackboneInfo(**fields))
-    except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
+    except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
         raise ValueError("the file has no valid description of a converted backbone; convert it again") from None
     raise ValueError("the backbone's file has a newer format; upgrade NeuroFed")
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import json
 import os
 import re
 from dataclasses import dataclass
@@ -18,6 +17,7 @@ from neuro_engine.models.pretrained.layout import find_prefix
 from neuro_engine.models.pretrained.text_layout import MERGES_FILE
 from neuro_engine.models.pretrained.xclip.layout import is_xclip_source
 from neuro_engine.models.registry import InputSpec
+from neuro_engine.nesting import parse_json
 
 DEFAULT_BACKBONE = "timm/resnet18.a1_in1k"
 CLIP_BACKBONE = "timm/resnet50_clip.openai"
@@ -139,7 +139,7 @@ def _printable(text: str) -> str:
 def _parse_config(path: Path) -> tuple[InputSpec, str]:
     """The input and the licence, if it is given, in timm's `config.json`."""
     try:
-        config = json.loads(path.read_bytes())
+        config = parse_json(path.read_bytes())
         settings = config["pretrained_cfg"]
         if _PLAIN_RESNET.fullmatch(config["architecture"]):  # some variants have the same keys, but compute otherwise
             mean, std = (tuple(map(float, settings[key])) for key in ("mean", "std"))

@@ -22,6 +22,7 @@ from neuro_engine.models.pretrained.relu_resnet import check_finite, load_tensor
 from neuro_engine.models.pretrained.source import Source, find_merges
 from neuro_engine.models.pretrained.text_layout import TEXT_VERSION, TextLayout, infer_text_layout, name_block
 from neuro_engine.models.pretrained.tokenizer import Tokenizer, parse_merges
+from neuro_engine.nesting import parse_json
 
 METADATA_KEY = "neurofed.text_tower"
 _BATCH_TOKENS = 512
@@ -63,9 +64,9 @@ def load_text_tower(file: bytes | Path) -> TextTower:
     """
     header = read_header(file)
     try:
-        fields = json.loads(header.metadata[METADATA_KEY])
+        fields = parse_json(header.metadata[METADATA_KEY])
         layout = TextLayout(**fields["layout"]) if fields["format"] == TEXT_VERSION else None
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except (ValueError, TypeError, KeyError):
         raise ValueError("the file has no valid description of a text tower; convert it again") from None
     if layout is None:
         raise ValueError("the text tower's file has a newer format; upgrade NeuroFed")

@@ -15,6 +15,7 @@ from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import cast
 
+from neuro_engine.nesting import parse_json
 from neurofed import errors
 from neurofed.local_fleet import LocalData, count_processes_per_device
 from neurofed.simulation.baselines.plan import Baseline, Progress
@@ -74,7 +75,7 @@ def _send(connection: Connection, message: object) -> None:
 def _receive_progress(connection: Connection) -> Progress | None:
     """None if the process has finished its baseline."""
     try:
-        message = json.loads(connection.recv_bytes())
+        message = parse_json(connection.recv_bytes())
     except (EOFError, OSError):
         raise errors.RunFailedError(
             "a process that trained a baseline has ended, possibly because memory was full: continue with --resume"
@@ -98,11 +99,11 @@ def serve() -> None:
     spare_compiler()
     connection = Connection(int(sys.argv[1]))
     try:
-        folder, data, device_name, sharers = json.loads(connection.recv_bytes())
+        folder, data, device_name, sharers = parse_json(connection.recv_bytes())
         device.use(device_name, sharers)
         trainer = BaselineTrainer(Path(folder), data and LocalData(data[0], Path(data[1])))
         while True:
-            baseline = Baseline(*json.loads(connection.recv_bytes()))
+            baseline = Baseline(*parse_json(connection.recv_bytes()))
             trainer.train(baseline, lambda progress: connection.send_bytes(json.dumps(progress).encode()))
             _send(connection, None)
     except (EOFError, ConnectionError):

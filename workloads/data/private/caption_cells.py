@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import json
 import re
 from typing import Final
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import DataError
 from neurofed.python_parsing import parse_with_retries
 from workloads.data.tables import Column, match_titles
@@ -25,7 +25,7 @@ def split_cell(cell: str) -> list[str]:
     """The captions in a cell. Raises `DataError` if it is nested in an unknown way."""
     if not _NESTED_START.match(cell) or _PROSE_END.search(cell):
         return [cell]
-    for parse in (json.loads, parse_python):
+    for parse in (parse_json, parse_python):
         with contextlib.suppress(*PARSE_ERRORS):
             return _list_texts(parse(cell))
     raise DataError(

@@ -9,6 +9,8 @@ import unicodedata
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
+from neuro_engine.nesting import parse_json
+
 SPELLING_DIFFERENCES: Final = "case, spaces, punctuation or the form of letters"
 _SEPARATORS: Final = re.compile(r"(?!^-[0-9])[\s_\xad\u200b-\u2015\u2060\ufeff-]")
 """Spaces, underscores, dashes and invisible marks, but not the sign of a number."""
@@ -66,10 +68,7 @@ def parse_class_names(text: str) -> tuple[str, ...]:
     """
     if not text.startswith("["):
         return tuple(normalize_name(name) for name in map(str.strip, text.split(",")) if name)
-    try:
-        names = json.loads(text)
-    except RecursionError:
-        names = None
+    names = parse_json(text)
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
         raise ValueError(f"{text!r} is not a JSON list of names")
     return tuple(map(normalize_name, names))

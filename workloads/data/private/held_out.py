@@ -14,6 +14,7 @@ from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError
 
 HELD_OUT: Final = 0.1
@@ -240,9 +241,9 @@ def read_sides(path: Path) -> Mapping[str, bool]:
         OSError: if it cannot be read.
     """
     try:
-        sides = json.loads(path.read_bytes())
+        sides = parse_json(path.read_bytes())
         return dict.fromkeys(sides["held_out"], True) | dict.fromkeys(sides["training"], False)
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except (ValueError, TypeError, KeyError):
         raise ConfigError(
             f"{path} is damaged: copy it again, or repeat `neurofed data split`, which wrote it"
         ) from None

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from neuro_engine.nesting import parse_json
 from neurofed.storage.files import write_atomically
 
 RENAMES_FILE: Final = ".neurofed-renames.json"
@@ -57,9 +58,9 @@ def _has_class(folder: Path, name: str) -> bool:
 def read_renames(folder: Path) -> list[tuple[str, str]]:
     """The old and the new name of each rename in a folder, the oldest first."""
     try:
-        return [(str(old), str(new)) for old, new in json.loads((folder / RENAMES_FILE).read_bytes())]
+        return [(str(old), str(new)) for old, new in parse_json((folder / RENAMES_FILE).read_bytes())]
     except FileNotFoundError:
         return []
-    except (OSError, ValueError, TypeError, RecursionError) as error:
+    except (OSError, ValueError, TypeError) as error:
         _LOG.warning("%s cannot be read, so models keep their old class names: %s", folder / RENAMES_FILE, error)
         return []

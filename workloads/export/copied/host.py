@@ -2,10 +2,12 @@
 
 import contextlib
 import functools
+import json
 import logging
 import threading
 
 NPY_LOCK = threading.Lock()
+parse_json = json.loads  # an export reads only the JSON that it has written
 _PACKAGES = {"video": "av opencv-python-headless", "events": "aedat", "heic": "pillow-heif", "images": "scikit-image"}
 
 

@@ -6,7 +6,6 @@ The file of answers is a JSON list. Each entry has a `file`, and either its `ans
 
 from __future__ import annotations
 
-import json
 import math
 import statistics
 from pathlib import Path
@@ -14,6 +13,8 @@ from typing import Any
 
 import numpy as np
 from PIL import Image as Pillow
+
+from workloads.readers.host import parse_json
 
 from ..host import DataError
 from .classifying import Answer, classify_file
@@ -27,7 +28,7 @@ _UNKNOWN_SCORE_SHARE = 0.1
 
 def check_answers(graph: Graph, answers_file: Path) -> str:
     """Describe how well the answers agree. Raises `DataError` if they differ by more than `graph.tolerance`."""
-    entries = json.loads(answers_file.read_text(encoding="utf-8"))
+    entries = parse_json(answers_file.read_text(encoding="utf-8"))
     differences = {entry["file"]: measure_difference(graph, entry, answers_file.parent) for entry in entries}
     worst = max(differences, key=differences.__getitem__)
     # Arrays are noise for a network of any kind, in which rounding may flip a spike that changes everything

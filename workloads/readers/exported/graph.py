@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
 import onnxruntime
 from numpy.typing import NDArray
+
+from workloads.readers.host import parse_json
 
 from ..host import DataError
 from .inputs import decode_input
@@ -32,8 +33,8 @@ class Graph:
         self._session = onnxruntime.InferenceSession(path, options, ["CPUExecutionProvider"])
         metadata = self._session.get_modelmeta().custom_metadata_map
         self.reader = decode_input(metadata["reader"])
-        self.classes: list[str] = json.loads(metadata.get("classes", "[]"))
-        self.endings: list[str] = json.loads(metadata["endings"])
+        self.classes: list[str] = parse_json(metadata.get("classes", "[]"))
+        self.endings: list[str] = parse_json(metadata["endings"])
         self.tolerance = float(metadata["tolerance"])
 
     def run(self, example: NDArray[Any]) -> list[NDArray[Any]]:

@@ -12,6 +12,8 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from workloads.readers.host import parse_json
+
 from ..clips.changes import ChangeReader
 from ..clips.joint import FrameReader, JointReader
 from ..clips.pairs import FileDecoder
@@ -131,7 +133,7 @@ def encode_input(described: GraphInput | TileInput) -> str:
 
 def decode_input(text: str) -> Any:
     """The object that `encode_input` has described."""
-    return json.loads(text, object_hook=lambda values: _TYPES[values.pop("type")](**values))
+    return parse_json(text, object_hook=lambda values: _TYPES[values.pop("type")](**values))
 
 
 def _to_plain(value: Any) -> Any:

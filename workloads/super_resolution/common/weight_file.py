@@ -17,6 +17,7 @@ from safetensors import SafetensorError, safe_open
 from safetensors.torch import save
 from torch import Tensor
 
+from neuro_engine.nesting import parse_json
 from neurofed.storage.files import write_atomically
 
 FAST_HEADER_KEY = "fast-network"
@@ -48,7 +49,7 @@ def read_weights(path: Path) -> tuple[dict[str, Tensor], dict[str, str]]:
     if _SHAPES not in header:
         return tensors, header
     try:
-        shapes = dict(json.loads(header[_SHAPES]))
+        shapes = dict(parse_json(header[_SHAPES]))
         low = tensors["low"]
         high = zlib.decompressobj().decompress(tensors["high"].numpy().tobytes(), low.numel() + 1)
         values = torch.stack((low, _to_tensor(high)), dim=1).view(torch.float16).flatten()

@@ -18,6 +18,7 @@ from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import SpikingConv2d
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.common.bands import BANDS, measure_bands
 from workloads.super_resolution.common.inference import TiledEnlarger
@@ -144,7 +145,7 @@ def load_student(path: Path) -> PhotoStudent:
     try:
         weights, header = read_weights(path)
         with torch.random.fork_rng(devices=[]):
-            student = PhotoStudent(**json.loads(header["student"]))
+            student = PhotoStudent(**parse_json(header["student"]))
         student.unet.load_state_dict(weights)
         if student.shape["scale"] not in STUDENTS:
             raise ValueError

@@ -11,6 +11,7 @@ from typing import Any
 import torch
 from safetensors import SafetensorError
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.common.pretrained import WEIGHTS_FOLDER
 from workloads.super_resolution.common.weight_file import read_weights, write_weights
@@ -64,7 +65,7 @@ def load_teacher(path: Path | None = None) -> Teacher:
         raise ConfigError(f"there is no teacher's checkpoint {path}: train one, see the workload's documentation")
     try:
         weights, header = read_weights(path)
-        shape = json.loads(header["teacher"])
+        shape = parse_json(header["teacher"])
         if shape["scale"] != BLOCK or shape["channels"] != CHANNELS:
             raise ConfigError(
                 f"{path}: this teacher enlarges by a factor of {shape['scale']}; only {BLOCK} is supported"

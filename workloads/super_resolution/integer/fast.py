@@ -17,6 +17,7 @@ from safetensors import SafetensorError
 from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, DataError
 from workloads.super_resolution.common.bands import BANDS, measure_pixel_bands
 from workloads.super_resolution.common.pretrained import STUDENTS
@@ -114,7 +115,7 @@ def load_fast_network(path: Path) -> FastUpscaler:
         raise ConfigError(f"the upscaler's file {path} does not exist")
     try:
         weights, header = read_weights(path)
-        shape = json.loads(header[FAST_HEADER_KEY])
+        shape = parse_json(header[FAST_HEADER_KEY])
         fits = shape["width"] == len(weights["entry.bias"]) and f"block{shape['blocks']}b.bias" in weights
         if not fits or shape["scale"] not in STUDENTS or not all(x.isfinite().all() for x in weights.values()):
             raise ValueError

@@ -17,6 +17,7 @@ from safetensors import SafetensorError, safe_open
 from safetensors.torch import save
 from torch import Tensor, nn
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import DataError
 from neurofed.storage.files import write_atomically
 from workloads.settings import require
@@ -105,7 +106,7 @@ class TrainingLoop:
                 metadata = file.metadata()
                 self._steps_done = int(metadata["done"])
                 self.cpu_s = float(metadata["cpu_s"])
-                saved_config = json.loads(metadata["about"])
+                saved_config = parse_json(metadata["about"])
                 tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
         except (SafetensorError, KeyError, TypeError, ValueError) as error:
             raise DataError(f"{path}: cannot be read as a training state ({error}); use another folder") from None

@@ -20,6 +20,7 @@ from safetensors import safe_open
 from safetensors.torch import save
 from torch import Tensor
 
+from neuro_engine.nesting import parse_json
 from neurofed.storage.files import write_atomically
 from workloads.settings import Range, require
 from workloads.super_resolution.distilled.diffusion import DiffusionProcess
@@ -174,7 +175,7 @@ class SmallTeacherTrainer:
             return
         with safe_open(path, framework="pt") as file:
             metadata = file.metadata()
-            saved_recipe = json.loads(metadata["recipe"])
+            saved_recipe = parse_json(metadata["recipe"])
             for key, value in asdict(self.recipe).items():
                 require(
                     key in _SAMPLING_KEYS or value == saved_recipe[key],

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
@@ -24,6 +23,7 @@ from neuro_engine.models.pretrained.relu_resnet import check_finite, load_tensor
 from neuro_engine.models.pretrained.stages import StepRecorder
 from neuro_engine.models.pretrained.xclip.host import TowerHost
 from neuro_engine.models.pretrained.xclip.layout import METADATA_KEY, PATCHES, VERSION, TowerLayout
+from neuro_engine.nesting import parse_json
 from neuro_engine.neuron import LIF
 from neuro_engine.synapse import ConvSynapse
 
@@ -55,8 +55,8 @@ def load_tower(content: bytes) -> ConvertedTower:
 
 def _read_layout(header: Header) -> TowerLayout:
     try:
-        version = json.loads(header.metadata[METADATA_KEY])["format"]
-    except (ValueError, TypeError, KeyError, RecursionError):
+        version = parse_json(header.metadata[METADATA_KEY])["format"]
+    except (ValueError, TypeError, KeyError):
         raise ValueError("the file has no valid description of a converted X-CLIP; convert it again") from None
     if version != VERSION:
         raise ValueError("the file of X-CLIP has a newer format; upgrade NeuroFed")

@@ -62,3 +62,10 @@ def test_any_changed_byte_is_seen(tmp_path, where):
     (tmp_path / "state").write_bytes(data)
     with pytest.raises(DataError, match="is missing or damaged"):
         state_file.read(tmp_path / "state")
+
+
+def test_a_deeply_nested_header_is_damage(tmp_path):
+    deep = "[" * 100_000 + "]" * 100_000
+    (tmp_path / "state").write_bytes(save({}, {"facts": deep, "order": deep, "xxh3_128": "0"}))
+    with pytest.raises(DataError, match="is missing or damaged: it is nested too deeply: expected at most 64 levels"):
+        state_file.read(tmp_path / "state")

@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError
 from workloads.data.private.labels.columns import FRAME_RATE
 from workloads.data.private.labels.file_index import Naming, decode_address
@@ -100,8 +101,8 @@ def _convert_timeline(file: TableFile, cell: str, rate_cell: str) -> str:
     if not file.index.has_clips or not cell.startswith("[") or '"ranges"' not in cell:
         return cell
     rate = _find_rate(file, rate_cell)
-    with contextlib.suppress(AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError):
-        return json.dumps([region for value in json.loads(cell) for region in _convert_ranges(value, rate)])
+    with contextlib.suppress(AttributeError, KeyError, OverflowError, TypeError, ValueError):
+        return json.dumps([region for value in parse_json(cell) for region in _convert_ranges(value, rate)])
     return cell
 
 

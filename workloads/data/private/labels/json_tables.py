@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import DataError
 from neurofed.storage.text_files import read_json, read_text
 from workloads.data.tables import Record, TableStream
@@ -24,8 +25,8 @@ def read_json_content(path: Path) -> Any:
     objects = []
     for number, line in enumerate(read_text(path, "JSON lines", DataError).split("\n"), 1):
         try:
-            objects.append(json.loads(line.strip() or "{}"))
-        except (ValueError, RecursionError):
+            objects.append(parse_json(line.strip() or "{}"))
+        except ValueError:
             raise DataError(f"line {number}: expected a JSON object, got {line[:40]!r}") from None
     return objects
 

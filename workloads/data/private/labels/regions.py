@@ -11,10 +11,10 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import json
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import DataError
 from workloads.data.private.labels.columns import REGION_LABEL
 from workloads.data.private.labels.json_tables import format_cell
@@ -92,8 +92,8 @@ def _read_regions(record: Record, titles: Sequence[str]) -> list[tuple[int, _Reg
     regions = []
     for at, (title, cell) in enumerate(zip(titles, record.cells, strict=False)):
         if cell.startswith("["):
-            with contextlib.suppress(AttributeError, KeyError, RecursionError, TypeError, ValueError):
-                regions += [(at, region) for region in _parse_regions(title, json.loads(cell))]
+            with contextlib.suppress(AttributeError, KeyError, TypeError, ValueError):
+                regions += [(at, region) for region in _parse_regions(title, parse_json(cell))]
     return regions
 
 
