@@ -34,6 +34,7 @@ _MLFLOW_PARAMETERS: Final = (
     "codec",
     "chips",
 )
+_TRACKING_URI: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]+:|(databricks|databricks-uc|uc)$")
 _INVALID_IN_MLFLOW_NAME: Final = re.compile(r"[^A-Za-z0-9_\-. :/]")
 
 
@@ -94,7 +95,7 @@ def to_mlflow(run: RecordedRun, target: str) -> str:
 
     Args:
         run: the run.
-        target: a tracking URI, or a folder for MLflow's files.
+        target: a tracking URI, or a folder for MLflow's files. Empty for MLflow's own default.
 
     Returns:
         MLflow's id of the run.
@@ -104,15 +105,21 @@ def to_mlflow(run: RecordedRun, target: str) -> str:
         DataError: if MLflow refuses the run.
     """
     os.environ.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")
-    if "://" not in target:
-        os.environ.setdefault("MLFLOW_ALLOW_FILE_STORE", "true")  # the user has chosen a folder
-        target = Path(target).absolute().as_uri()
     mlflow, entities = import_extra("mlflow", "mlflow"), import_extra("mlflow.entities", "mlflow")
+    target = _to_tracking_uri(target or mlflow.get_tracking_uri())
+    is_folder = target.lower().startswith("file:")
+    if is_folder:
+        os.environ.setdefault("MLFLOW_ALLOW_FILE_STORE", "true")  # the user has chosen a folder
     try:
-        names = _make_mlflow_names((scalar.tag for scalar in iterate_scalars(run)), as_files=target.startswith("file:"))
+        names = _make_mlflow_names((scalar.tag for scalar in iterate_scalars(run)), as_files=is_folder)
         return _create_mlflow_run(run, mlflow.MlflowClient(tracking_uri=target), entities, names)
     except (mlflow.exceptions.MlflowException, ImportError, OSError) as error:  # a database needs more packages
         raise DataError(f"cannot record the run in MLflow at {target}: {error}") from None
+
+
+def _to_tracking_uri(target: str) -> str:
+    """As in MLflow, a target is a folder unless it has a scheme or is one of a few words."""
+    return target if _TRACKING_URI.match(target) else Path(target).absolute().as_uri()
 
 
 def _create_mlflow_run(run: RecordedRun, client: Any, entities: Any, names: Mapping[str, str]) -> str:

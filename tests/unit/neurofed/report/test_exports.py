@@ -193,6 +193,31 @@ def test_an_export_that_fails_leaves_no_run(log: Path, tmp_path: Path, monkeypat
     assert client.search_runs([experiment.experiment_id for experiment in client.search_experiments()]) == []
 
 
+@pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::FutureWarning", "ignore::UserWarning")
+@pytest.mark.parametrize("uri", ["file:./relative", "file:{}/absolute", "./12:30", ""])
+def test_mlflows_client_finds_the_run_at_the_same_uri(
+    log: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, uri: str
+) -> None:
+    need("mlflow", "mlflow")
+    from mlflow import MlflowClient
+
+    (folder := tmp_path / "work").mkdir()
+    monkeypatch.chdir(folder)
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", f"file:{folder}/default")
+    monkeypatch.setenv("MLFLOW_ALLOW_FILE_STORE", "")
+    monkeypatch.delenv("MLFLOW_ALLOW_FILE_STORE")  # and it is restored after the export has set it
+    run_id = exports.to_mlflow(read_recorded_run(log), uri.format(folder))
+    artifacts = MlflowClient(tracking_uri=uri.format(folder)).list_artifacts(run_id)
+    assert {file.path for file in artifacts} == {"report.html", "report.json"}
+    assert [path.name for path in folder.iterdir()] == [uri.rpartition("/")[2] or "default"]
+
+
+@pytest.mark.parametrize("uri", ["databricks", "databricks://lab", "sqlite:///ml.db", "arn:aws:sagemaker:eu:1:ml/lab"])
+def test_mlflows_other_stores_are_no_folders(uri: str) -> None:
+    assert exports._to_tracking_uri(uri) == uri
+    assert exports._to_tracking_uri("databricks-runs") == (Path.cwd() / "databricks-runs").as_uri()
+
+
 def test_elsewhere_parts_keep_their_names() -> None:
     tags = ["measured/accuracy/motion", "measured/accuracy"]
     assert exports._make_mlflow_names(tags, as_files=False) == {tag: tag for tag in tags}
