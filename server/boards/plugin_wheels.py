@@ -35,8 +35,8 @@ def pack_plugin(name: str) -> tuple[str, bytes]:
         raise ConfigError(f"the package {name} has more than {MAX_BYTES >> 20} MiB: {_BY_HAND}")
     files = {member: path.read_bytes() for member, path in paths.items()}
     stem = f"{_normalize(distribution.name)}-{distribution.version}"
-    for member in ("METADATA", "entry_points.txt"):
-        files[f"{stem}.dist-info/{member}"] = (distribution.read_text(member) or "").encode()
+    files[f"{stem}.dist-info/METADATA"] = _read_metadata(distribution).encode()
+    files[f"{stem}.dist-info/entry_points.txt"] = (distribution.read_text("entry_points.txt") or "").encode()
     files[f"{stem}.dist-info/WHEEL"] = f"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: {_TAG}\n".encode()
     for member, content in files.items():
         try:
@@ -55,6 +55,15 @@ def list_left_out(name: str) -> list[str]:
     return sorted(path.as_posix() for path in others if not any(part.startswith(".") for part in path.parts))
 
 
+def _read_metadata(distribution: Distribution) -> str:
+    """An `egg-info` folder calls this file PKG-INFO, and may list the dependencies only in a file of their own."""
+    text = distribution.read_text("METADATA") or distribution.read_text("PKG-INFO") or ""
+    if "Requires-Dist" in distribution.metadata:
+        return text
+    first_line, _, rest = text.partition("\n")
+    return "\n".join([first_line, *(f"Requires-Dist: {need}" for need in distribution.requires or ()), rest])
+
+
 def _is_other(path: Path, packed: set[Path]) -> bool:
     return path not in packed and path.is_file() and path.suffix != ".pyc"
 
@@ -68,7 +77,7 @@ def _list_entry_points(distribution: Distribution) -> list[EntryPoint]:
 
 
 def _find_distribution(name: str) -> Distribution:
-    found = [one for one in distributions() if _list_entry_points(one) and one.name != "neurofed"]
+    found = [one for one in distributions() if _list_entry_points(one) and one.name not in (None, "neurofed")]
     for one in found:
         if _normalize(one.name) == _normalize(name):
             return one

@@ -4,6 +4,7 @@ import io
 import subprocess
 import sys
 import zipfile
+from importlib.metadata import PathDistribution
 
 import pytest
 from support.plugin_package import PACKAGE, install_owls
@@ -42,6 +43,18 @@ def test_a_package_in_neurofeds_clone_does_not_take_neurofed_along(source):
     (source.parent / "neurofed").mkdir()
     (source.parent / "neurofed/__init__.py").touch()
     assert list_members() == ["owls/__init__.py"]
+
+
+@pytest.mark.parametrize("in_metadata", ["", "Requires-Dist: scipy>=1\n"])
+def test_an_egg_info_folder_gives_the_name_and_the_dependencies(source, in_metadata):
+    info = (source.parent / "owl_calls-0.1.dist-info").rename(source.parent / "owl_calls.egg-info")
+    (info / "METADATA").unlink()
+    with pytest.raises(ConfigError, match=f"no package '{PACKAGE}' with a plug-in"):
+        pack_plugin(PACKAGE)
+    (info / "PKG-INFO").write_text(f"Metadata-Version: 2.1\nName: {PACKAGE}\nVersion: 0.1\n{in_metadata}\nA README")
+    (info / "requires.txt").write_text("scipy>=1\n")
+    packed = PathDistribution(zipfile.Path(io.BytesIO(pack_plugin(PACKAGE)[1]), "owl_calls-0.1.dist-info/"))
+    assert (packed.name, packed.version, packed.requires) == (PACKAGE, "0.1", ["scipy>=1"])
 
 
 def test_what_cannot_travel_is_refused(source, monkeypatch):
