@@ -375,8 +375,8 @@ install_packages() (
   without one, install a folder of deploy/release.sh"
   fi
   [ -n "$wheels" ] || [ ! -e "$source/PKG-INFO" ] || cp -r "$source/." "$environment/source"
-  install_plugins || fail_step "expected that the wheels of --package install, got the error above. Their dependencies must
-  be on the board's package index or among its wheels, and must fit NeuroFed's"
+  install_plugins || fail_step "expected that the wheels of --package install and load, got the error above. Their
+  dependencies must be on the board's package index or among its wheels, and must fit NeuroFed's"
   slim_environment
   install -m 755 "$here/credentials.sh" "$environment/bin/neurofed-credentials"
   sed "s|/opt/neurofed/|$environment/|g" "$here/neurofed-worker.service" >"$environment/neurofed-worker.service"
