@@ -1,14 +1,17 @@
 """`simulate --ray` on two Ray nodes, compared with two local processes and with Flower's engine on the same cluster.
 
 Each node has one core and its own home folder, and both run on this machine. Each engine is started as its users start
-it. A round's CPU time is that of all processes, on Ray also of the cluster's own. The first rounds do not count. The
-engines alternate, and each row has the medians.
+it. A round's CPU time is that of all processes, on Ray also of the cluster's own. Engines take turns of a few rounds,
+while the other one's run is suspended, and each row has the medians of its turns. Flower's engine needs the cluster's
+cores too, so its whole runs alternate with those on Ray.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+import signal
 import statistics
 import subprocess
 import sys
@@ -32,7 +35,7 @@ _MIB = 1 << 20
 
 
 class Study(NamedTuple):
-    """What the engines train. The rounds after `warm_up` are timed, except the last one."""
+    """What the engines train. Those of a group take turns. A turn has one more round than it times."""
 
     name: str
     workload: str
@@ -40,13 +43,21 @@ class Study(NamedTuple):
     clients: int
     per_round: int
     warm_up: int
-    rounds: int
-    engines: Sequence[str]
+    turns: int
+    turn_rounds: int
+    groups: Sequence[Sequence[str]]
+
+    @property
+    def rounds(self) -> int:
+        """With spare ones, so that no run ends within a turn."""
+        return self.warm_up + self.turns * (self.turn_rounds + 1) + 2
 
 
-DEMO = Study("the tiny demo, 4 clients", "video-classification", "tiny", 4, 4, 10, 51, (LOCAL, RAY))
-TINY = Study("50 of 1,000 tiny clients", workload.NAME, "small", 1000, 50, 4, 15, (LOCAL, RAY, FLOWER))
-MANY = Study("50 of 10,000 tiny clients", workload.NAME, "small", 10_000, 50, 4, 15, (RAY,))
+DEMO = Study("the tiny demo, 4 clients", "video-classification", "tiny", 4, 4, 10, 15, 5, [(LOCAL, RAY)])
+TINY = Study(
+    "50 of 1,000 tiny clients", workload.NAME, "small", 1000, 50, 2, 2, 2, [(LOCAL, RAY), (FLOWER,), (RAY,), (FLOWER,)]
+)
+MANY = TINY._replace(name="50 of 10,000 tiny clients", clients=10_000, groups=[(RAY,)])
 
 
 class Reading(NamedTuple):
@@ -72,59 +83,89 @@ def build_command(study: Study, engine: str) -> list[str]:
     return [sys.executable, "-m", "neurofed", "simulate", *options.split()]
 
 
-def await_round(number: int, folder: Path, driver: subprocess.Popen[bytes], cluster: RayCluster) -> Reading:
-    """Wait for the checkpoint of this round or a later one. Raises `RuntimeError` if the driver ends before."""
-    while driver.poll() is None:
-        paths = folder.glob(f"runs/*/{CHECKPOINTS_FOLDER}/round-*")
-        if (newest := max((int(path.stem.removeprefix("round-")) for path in paths), default=0)) >= number:
-            clocks = time.monotonic(), tree_cpu_s(driver.pid), tree_cpu_s(cluster.pid)
-            return Reading(newest, *clocks, tree_rss_bytes(driver.pid))
-        time.sleep(_POLL_S)
-    raise RuntimeError((folder / "log").read_text()[-2000:])
+class Training:
+    """A run in its own process group, which is suspended between its turns."""
+
+    def __init__(self, study: Study, engine: str, cluster: RayCluster) -> None:
+        self._study, self._engine, self._cluster = study, engine, cluster
+        self._folder = Path(tempfile.mkdtemp(dir=cluster.folder / "driver"))
+        command = cluster.enter(build_command(study, engine), self._folder)
+        with (self._folder / "log").open("wb") as log:
+            self._driver = subprocess.Popen(command, env=cluster.environment, stdout=log, stderr=log, process_group=0)
+        self._round_number = self._await_round(study.warm_up).round_number
+        os.killpg(self._driver.pid, signal.SIGSTOP)
+
+    def take_turn(self) -> dict[str, float]:
+        """The times of a round."""
+        os.killpg(self._driver.pid, signal.SIGCONT)
+        first = self._await_round(self._round_number + 1)
+        last = self._await_round(first.round_number + self._study.turn_rounds)
+        os.killpg(self._driver.pid, signal.SIGSTOP)
+        self._round_number = last.round_number
+        rounds = last.round_number - first.round_number
+        driver_s = (last.driver_cpu_s - first.driver_cpu_s) / rounds
+        times = {"round_wall_s": (last.wall_s - first.wall_s) / rounds, "round_cpu_s": driver_s}
+        if self._engine != LOCAL:  # there, the cluster is idle, and the driver's tree has the two processes
+            times["round_cpu_s"] += (last.cluster_cpu_s - first.cluster_cpu_s) / rounds
+            times |= {"driver_cpu_s": driver_s, "driver_mib": last.driver_bytes / _MIB}
+        return {**times, "client_cpu_ms": 1000 * times["round_cpu_s"] / self._study.per_round}
+
+    def finish(self) -> str:
+        """Let the run end, and return the digest of its model."""
+        os.killpg(self._driver.pid, signal.SIGCONT)
+        self._driver.wait()
+        (report,) = self._folder.glob(f"runs/*/{REPORT_FILE}")
+        return str(json.loads(report.read_text())["final"]["model_sha256"][:16])
+
+    def kill(self) -> None:
+        """After an error. The cluster would wait for a suspended process."""
+        if self._driver.poll() is None:
+            os.killpg(self._driver.pid, signal.SIGKILL)
+            self._driver.wait()
+
+    def _await_round(self, number: int) -> Reading:
+        driver = self._driver
+        while driver.poll() is None:
+            paths = self._folder.glob(f"runs/*/{CHECKPOINTS_FOLDER}/round-*")
+            if (newest := max((int(path.stem.removeprefix("round-")) for path in paths), default=0)) >= number:
+                clocks = time.monotonic(), tree_cpu_s(driver.pid), tree_cpu_s(self._cluster.pid)
+                return Reading(newest, *clocks, tree_rss_bytes(driver.pid))
+            time.sleep(_POLL_S)
+        raise RuntimeError((self._folder / "log").read_text()[-2000:])
 
 
-def measure(study: Study, engine: str, cluster: RayCluster) -> dict[str, Any]:
-    """The times of a round in one run, and the digest of the run's model."""
-    folder = Path(tempfile.mkdtemp(dir=cluster.folder / "driver"))
-    command = cluster.enter(build_command(study, engine), folder)
-    with (
-        (folder / "log").open("wb") as log,
-        subprocess.Popen(command, env=cluster.environment, stdout=log, stderr=log) as driver,
-    ):
-        first, last = (await_round(number, folder, driver, cluster) for number in (study.warm_up, study.rounds - 1))
-    (report,) = folder.glob(f"runs/*/{REPORT_FILE}")
-    rounds = last.round_number - first.round_number
-    driver_s = (last.driver_cpu_s - first.driver_cpu_s) / rounds
-    times = {"round_wall_s": (last.wall_s - first.wall_s) / rounds, "round_cpu_s": driver_s}
-    if engine != LOCAL:  # there, the cluster is idle, and the driver's tree has the two processes
-        times["round_cpu_s"] += (last.cluster_cpu_s - first.cluster_cpu_s) / rounds
-        times |= {"driver_cpu_s": driver_s, "driver_mib": last.driver_bytes / _MIB}
-    times["client_cpu_ms"] = 1000 * times["round_cpu_s"] / study.per_round
-    return {**times, "model": json.loads(report.read_text())["final"]["model_sha256"][:16]}
-
-
-def compare(study: Study, repeats: int, cluster: RayCluster) -> dict[str, dict[str, Any]]:
+def compare(study: Study, cluster: RayCluster) -> dict[str, dict[str, Any]]:
     """The row of each engine."""
-    runs = [{engine: measure(study, engine, cluster) for engine in study.engines} for _ in range(repeats)]
+    turns: dict[str, list[dict[str, float]]] = {}
+    models = {}
+    for group in study.groups:
+        with contextlib.ExitStack() as stack:
+            trainings = {}
+            for engine in group:
+                trainings[engine] = Training(study, engine, cluster)
+                stack.callback(trainings[engine].kill)
+            for engine in list(group) * study.turns:
+                turns.setdefault(engine, []).append(trainings[engine].take_turn())
+            models |= {engine: training.finish() for engine, training in trainings.items()}
     rows = {}
-    for engine, last in runs[-1].items():
-        medians = {key: statistics.median(run[engine][key] for run in runs) for key in last if key != "model"}
-        rows[engine] = {"study": study.name, "engine": engine, **last, **medians, "runs": repeats}
+    for engine, found in turns.items():
+        medians = {key: statistics.median(turn[key] for turn in found) for key in found[0]}
+        rows[engine] = {"study": study.name, "engine": engine, **medians, "turns": len(found), "model": models[engine]}
     return rows
 
 
 def main() -> None:
     """Run the benchmark."""
     options = parse_arguments(__doc__)
-    studies = [DEMO._replace(rounds=21), TINY._replace(clients=100, rounds=7)] if options.quick else [DEMO, TINY]
+    short = [DEMO._replace(turns=1), TINY._replace(clients=100, turns=1, groups=TINY.groups[:2])]
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         workload.install(folder / "package")
         paths = os.pathsep.join(map(str, (folder / "package", _ROOT, _ROOT / "tests")))
         # With Ray's own niceness, other jobs of this machine would slow only the actors
         with start_cluster(folder, {"PYTHONPATH": paths, "RAY_worker_niceness": "0"}) as cluster:
-            demo, tiny = (compare(study, 1 if options.quick else 3, cluster) for study in studies)
-            many = {} if options.quick else compare(MANY, 1, cluster)
+            demo, tiny = (compare(study, cluster) for study in (short if options.quick else (DEMO, TINY)))
+            many = {} if options.quick else compare(MANY, cluster)
     musts = [
         target
         for key, clock in (("round_cpu_s", "CPU time"), ("round_wall_s", "wall time"))

@@ -91,7 +91,7 @@ class RayExecutor:
         self._objects: dict[object, Any] = {}
         self._calls: dict[Any, _Call] = {}
         self._free: deque[Any] = deque()
-        actor_class = ray.remote(num_cpus=1, max_restarts=_MAX_RESTARTS)(define_actor())
+        actor_class = ray.remote(num_cpus=1, max_restarts=_MAX_RESTARTS, enable_task_events=False)(define_actor())
         setup = pickle.dumps(parcels.setup)
         self._actors = [actor_class.remote(setup) for _ in range(count)]
         for actor in self._actors:
