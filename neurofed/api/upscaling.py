@@ -208,13 +208,15 @@ def _load_from_file(name: str, shipped_scale: int) -> _LoadedModel:
     from neurofed.storage import state_file
     from workloads.super_resolution.common.inference import build_file_upscaler
     from workloads.super_resolution.common.pretrained import FAST_NETWORKS
-    from workloads.super_resolution.loading import load_network
+    from workloads.super_resolution.loading import prune_network, read_network
 
     if state_file.is_state_file(path := expand_home(name)):
         return _load_from_model_file(path)
-    network = load_network(name or FAST_NETWORKS[shipped_scale])
+    name = name or FAST_NETWORKS[shipped_scale]
+    stored = read_network(name)
+    network = prune_network(name, stored)
     enlarger = network.build_enlarger()
-    weights = {name: tensor.numpy() for name, tensor in network.state_dict().items()}
+    weights = {key: tensor.numpy() for key, tensor in stored.state_dict().items()}
     return _LoadedModel(build_file_upscaler(enlarger, network), weights, enlarger.scale)
 
 

@@ -14,17 +14,32 @@ from neurofed.errors import ConfigError
 from workloads.super_resolution.common import published
 from workloads.super_resolution.common.pretrained import IMDN, IMDN_CHECKPOINT, resolve_path
 from workloads.super_resolution.common.weight_file import is_fast_network
-from workloads.super_resolution.integer.fast import load_fast_network
+from workloads.super_resolution.integer.fast import FastUpscaler, load_fast_network
 from workloads.super_resolution.integer.model import IntegerUpscaler
-from workloads.super_resolution.settings import PRESETS, REAL_ESRGAN, Settings
+from workloads.super_resolution.integer.pruning import remove_silent_block
+from workloads.super_resolution.settings import FAST_NETWORKS, PRESETS, REAL_ESRGAN, Settings
 
 if TYPE_CHECKING:
     from workloads.super_resolution.distilled.photo_student import PhotoStudent
 
 _IMDN_BLOCK = "model.1.sub.0.conv1."
+_SILENT_BLOCKS = {FAST_NETWORKS[4]: 2}
+"""The files keep them, because stored runs and enlarged images know a network by its weights."""
 
 
 def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
+    """The network that enlarges images. Names and errors are those of `read_network`."""
+    return prune_network(name, read_network(name))
+
+
+def prune_network(name: str, network: IntegerUpscaler | PhotoStudent) -> IntegerUpscaler | PhotoStudent:
+    """The network that `read_network` gave for this name, without a block that is known to be silent."""
+    if name in _SILENT_BLOCKS and isinstance(network, FastUpscaler):
+        return remove_silent_block(network, _SILENT_BLOCKS[name])
+    return network
+
+
+def read_network(name: str) -> IntegerUpscaler | PhotoStudent:
     """A shipped network, the file of a training, or a published one, which is converted once.
 
     Only its own family is imported.
@@ -35,7 +50,7 @@ def load_network(name: str) -> IntegerUpscaler | PhotoStudent:
     """
     path = resolve_path(name, "student")
     if (path / IMDN_CHECKPOINT).is_file():
-        return load_network(str(path / IMDN_CHECKPOINT))
+        return read_network(str(path / IMDN_CHECKPOINT))
     if is_fast_network(path):
         return load_fast_network(path)
     open_backbone: Callable[[Settings], IntegerUpscaler]

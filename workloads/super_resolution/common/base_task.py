@@ -63,7 +63,7 @@ _METHODS = {
     metrics.TEXTURE: "The texture score compares the local strength of fine detail, and higher is better.",
 }
 _MAX_SAMPLES = 6
-_LOAD_NETWORK = "workloads.super_resolution.loading:load_network"
+_READ_NETWORK = "workloads.super_resolution.loading:read_network"
 M = TypeVar("M", bound=SpikingNetwork)
 
 
@@ -102,8 +102,8 @@ class UpscalingTask(BaseTask[Settings, M]):
 
     @cached_property
     def _shipped(self) -> Upsampler:
-        """The default network of `neurofed upscale`. Its family builds on this module, so it is imported by name."""
-        enlarger: Upsampler = resolve_name(_LOAD_NETWORK)(FAST_NETWORKS[BLOCK]).build_enlarger()
+        """The default network, with all blocks that a run starts from. Its family imports this module."""
+        enlarger: Upsampler = resolve_name(_READ_NETWORK)(FAST_NETWORKS[BLOCK]).build_enlarger()
         return enlarger
 
     def use_own_data(self, own: OwnData) -> None:

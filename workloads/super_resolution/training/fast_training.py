@@ -6,6 +6,7 @@ import hashlib
 import math
 from collections.abc import Callable
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -17,6 +18,7 @@ from torch import Tensor
 from workloads.readers.images import to_bytes
 from workloads.settings import require
 from workloads.super_resolution.common.losses import measure_luma_errors
+from workloads.super_resolution.integer.centring import Centring
 from workloads.super_resolution.integer.fast import FastUpscaler, save_fast_network
 from workloads.super_resolution.photos.degradation import degrade_mildly
 from workloads.super_resolution.photos.images import Image
@@ -33,6 +35,8 @@ Degrade = Callable[[Image, np.random.Generator], Image]
 STATE_FILE = "fast-training.safetensors"
 """The file from which a stopped training continues."""
 _STREAM = 7
+_CENTRING_STEPS = 100
+"""Between two measurements of the mean inputs. A stopped training continues at a multiple of it."""
 _ROTATED_SHARE, _OVERLAID_SHARE, _MAX_OVERLAY = 0.6, 0.5, 0.3
 
 
@@ -56,16 +60,21 @@ def train_fast_network(
         network = FastUpscaler(recipe.width, recipe.blocks, recipe.scale).to(device)
     config = {**asdict(recipe), **dataset.describe(), "hash of student": ""}
     del config["strength"]
+    rng = np.random.default_rng(recipe.seed)
+    sample = _draw_batch(replace(recipe, clean=24, degraded=8), dataset, degrade, rng)[0].to(device)
     if start:
         _copy_weights(start, network)
         weights = b"".join(tensor.numpy().tobytes() for tensor in start.state_dict().values())
         config["hash of student"] = hashlib.sha256(weights).hexdigest()[:16]
-        rng = np.random.default_rng(recipe.seed)
-        sample, _ = _draw_batch(replace(recipe, clean=24, degraded=8), dataset, degrade, rng)
-        revive_channels(network, sample.to(device), torch.Generator().manual_seed(recipe.seed))
-    tie_rotations(network)
+        revive_channels(network, sample, torch.Generator().manual_seed(recipe.seed))
+    centring = Centring(network, sample)
+    for conv in centring.convs:
+        conv.weight.register_hook(partial(centring.centre, conv))
+    tie_rotations(network)  # its hooks come last, so the gradients are exactly symmetric
 
     def loss(step: int) -> Tensor:
+        if step % _CENTRING_STEPS == 0:
+            centring.measure(sample)
         low, original = _draw_batch(recipe, dataset, degrade, np.random.default_rng([recipe.seed, _STREAM, step]))
         errors = measure_luma_errors(network(low.to(device)[None]), original.to(device))
         return (errors + 1e-3).sqrt().mean()  # without the root, only patches of high contrast would count
