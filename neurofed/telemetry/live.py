@@ -76,9 +76,7 @@ def trace_work(execute: Callable[[Any], _R], worker: str) -> Callable[[Any], _R]
             error = f"{type(raised).__name__}: {raised}"
             raise
         finally:
-            where = task.task_id, task.run_id, task.round, worker
-            span = work_span(*where, start_ns, time.time_ns(), error, task.begun_before)
-            sender.send(span)
+            sender.send(work_span(task, worker, start_ns, time.time_ns(), error))
 
     return execute_and_trace
 

@@ -6,10 +6,11 @@ import hashlib
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from neurofed.events.merging import RECENT_ROUNDS
 from neurofed.events.summary import one_line
+from neurofed.v1.fleet_pb2 import Task
 from neurofed.v1.monitor_pb2 import Event, ModelEvaluated
 
 AttributeValue = str | int | float
@@ -51,6 +52,27 @@ class _OpenSpan:
     attributes: dict[str, AttributeValue]
 
 
+class _RoundIds(NamedTuple):
+    """What tells one attempt at a round from all others, also from those of other runs with the same name."""
+
+    run_id: str
+    run_begun_unix_s: float
+    round_number: int
+    begun_before: int
+
+    @property
+    def trace(self) -> int:
+        return self._hash(16)
+
+    def derive_span(self, *names: str) -> int:
+        """The number of the span with these names. The round's own span has none."""
+        return self._hash(8, *names)
+
+    def _hash(self, size_bytes: int, *names: str) -> int:
+        digest = hashlib.sha256(repr((*self, *names)).encode()).digest()
+        return int.from_bytes(digest[:size_bytes]) or 1  # 0 means that there is none
+
+
 class RoundSpans:
     """Turns a run's events, in order, into spans.
 
@@ -61,6 +83,7 @@ class RoundSpans:
 
     def __init__(self) -> None:
         self._run_id = self._workload = ""
+        self._begun_unix_s = 0.0
         self._attempts: Counter[int] = Counter()
         self._begun_before = 0
         self._round: _OpenSpan | None = None
@@ -74,6 +97,7 @@ class RoundSpans:
         ended = self._close_round(now_ns, "interrupted") if kind in _ROUND_END_EVENTS else []
         if kind == "run_submitted":
             self._run_id, self._workload = event.run_submitted.run_id, event.run_submitted.spec.workload
+            self._begun_unix_s = self._begun_unix_s or event.time_unix_s
         elif kind == "round_started":
             self._round_number, self._step_ns = event.round_started.round, now_ns
             self._begun_before = self._attempts[self._round_number]
@@ -86,6 +110,10 @@ class RoundSpans:
         elif self._round:
             ended += self._handle_round_event(kind, getattr(event, kind), now_ns)
         return ended
+
+    @property
+    def _ids(self) -> _RoundIds:
+        return _RoundIds(self._run_id, self._begun_unix_s, self._round_number, self._begun_before)
 
     def _handle_round_event(self, kind: str, payload: Any, now_ns: int) -> list[Span]:
         if kind in _STEP_SPAN_NAMES:
@@ -111,7 +139,7 @@ class RoundSpans:
         task = self._tasks.pop(worker, None)
         if task is None:
             return []
-        span_id = derive_task_span_id(self._run_id, self._round_number, task.name, worker, self._begun_before)
+        span_id = self._ids.derive_span("task", f"{self._run_id}/{self._round_number}/{task.name}/{worker}")
         return [
             self._span(
                 task.name, span_id, task.start_ns, now_ns, {**task.attributes, "neurofed.bytes_up": bytes_up}, error
@@ -120,88 +148,53 @@ class RoundSpans:
 
     def _step(self, name: str, now_ns: int) -> Span:
         start_ns, self._step_ns = self._step_ns, now_ns
-        span_id = _hash_to_id(8, _add_attempt_suffix(self._run_id, self._begun_before), self._round_number, name)
-        return self._span(name, span_id, start_ns, now_ns, {}, "")
+        return self._span(name, self._ids.derive_span(name), start_ns, now_ns, {}, "")
 
     def _evaluation(self, event: ModelEvaluated, end_ns: int) -> list[Span]:
         """The evaluation of a round's model. The next round may have started already."""
         if not self._attempts[event.round]:  # the initial model, or a round of an earlier process
             return []
-        begun_before = self._attempts[event.round] - 1
-        trace, parent = derive_round_ids(self._run_id, event.round, begun_before)
-        span_id = _hash_to_id(8, _add_attempt_suffix(self._run_id, begun_before), event.round, "evaluate")
+        ids = self._ids._replace(round_number=event.round, begun_before=self._attempts[event.round] - 1)
         attributes: dict[str, AttributeValue] = {"neurofed.run": self._run_id, "neurofed.round": event.round}
         start_ns = end_ns - int(event.evaluation_s * 1e9)
         if self._round and event.round == self._round_number:  # the round waits for it
             start_ns, self._step_ns = max(start_ns, self._step_ns) if event.evaluation_s else self._step_ns, end_ns
-        return [Span("evaluate", trace, span_id, parent, start_ns, end_ns, attributes)]
+        return [
+            Span("evaluate", ids.trace, ids.derive_span("evaluate"), ids.derive_span(), start_ns, end_ns, attributes)
+        ]
 
     def _close_round(self, now_ns: int, error: str) -> list[Span]:
         opened, self._round = self._round, None
         if opened is None:
             return []
         left = [span for worker in list(self._tasks) for span in self._close_task(worker, now_ns, error="no result")]
-        trace, span_id = derive_round_ids(self._run_id, self._round_number, self._begun_before)
+        trace, span_id = self._ids.trace, self._ids.derive_span()
         attributes = {**opened.attributes, "neurofed.run": self._run_id, "neurofed.round": self._round_number}
         return [*left, Span("round", trace, span_id, 0, opened.start_ns, now_ns, attributes, error)]
 
     def _span(
         self, name: str, span_id: int, start_ns: int, end_ns: int, attributes: Mapping[str, AttributeValue], error: str
     ) -> Span:
-        trace, parent = derive_round_ids(self._run_id, self._round_number, self._begun_before)
+        trace, parent = self._ids.trace, self._ids.derive_span()
         attributes = {**attributes, "neurofed.run": self._run_id, "neurofed.round": self._round_number}
         return Span(name, trace, span_id, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))
 
 
-def work_span(
-    task_id: str,
-    run_id: str,
-    round_number: int,
-    worker: str,
-    start_ns: int,
-    end_ns: int,
-    error: str = "",
-    begun_before: int = 0,
-) -> Span:
+def work_span(task: Task, worker: str, start_ns: int, end_ns: int, error: str = "") -> Span:
     """The span of a task on the worker, by the worker's clock.
 
     Args:
-        task_id: the task's name, `RUN/ROUND/KIND/WORKER`.
-        run_id: the run.
-        round_number: the round.
+        task: the task. Its id is `RUN/ROUND/KIND/WORKER`.
         worker: this worker.
         start_ns: start time, in nanoseconds since 1970.
         end_ns: end time.
         error: why it failed; empty if it did not fail.
-        begun_before: how often the round was started before.
     """
-    trace, _ = derive_round_ids(run_id, round_number, begun_before)
-    task_id = _add_attempt_suffix(task_id, begun_before)
+    ids = _RoundIds(task.run_id, task.run_begun_unix_s, task.round, task.begun_before)
     attributes: dict[str, AttributeValue] = {
         "neurofed.worker": worker,
-        "neurofed.run": run_id,
-        "neurofed.round": round_number,
+        "neurofed.run": task.run_id,
+        "neurofed.round": task.round,
     }
-    span_id, parent = _hash_to_id(8, "work", task_id), _hash_to_id(8, "task", task_id)
-    return Span("work", trace, span_id, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))
-
-
-def derive_round_ids(run_id: str, round_number: int, begun_before: int = 0) -> tuple[int, int]:
-    """Numbers of a round's trace and of its span."""
-    run = _add_attempt_suffix(run_id, begun_before)
-    return _hash_to_id(16, run, round_number), _hash_to_id(8, run, round_number)
-
-
-def derive_task_span_id(run_id: str, round_number: int, kind: str, worker: str, begun_before: int = 0) -> int:
-    """Number of the span of a task."""
-    return _hash_to_id(8, "task", _add_attempt_suffix(f"{run_id}/{round_number}/{kind}/{worker}", begun_before))
-
-
-def _add_attempt_suffix(name: str, begun_before: int) -> str:
-    """A name that differs each time a round is started. Names of runs have no `#`."""
-    return f"{name}#{begun_before}" if begun_before else name
-
-
-def _hash_to_id(size_bytes: int, *about: object) -> int:
-    digest = hashlib.sha256("\0".join(map(str, about)).encode()).digest()
-    return int.from_bytes(digest[:size_bytes]) or 1  # 0 means that there is none
+    span_id, parent = ids.derive_span("work", task.task_id), ids.derive_span("task", task.task_id)
+    return Span("work", ids.trace, span_id, parent, start_ns, max(start_ns, end_ns), attributes, one_line(error))

@@ -1240,6 +1240,7 @@ class Task(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     CONTENT_FIELD_NUMBER: _builtins.int
     BEGUN_BEFORE_FIELD_NUMBER: _builtins.int
+    RUN_BEGUN_UNIX_S_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     """task_id is computed from run, round, kind and worker. So a repeated task has the same id."""
     run_id: _builtins.str
@@ -1252,6 +1253,8 @@ class Task(_message.Message):
     """begun_before counts how often the round was started and interrupted before. It only serves to distinguish traces;
     the work is the same.
     """
+    run_begun_unix_s: _builtins.float
+    """run_begun_unix_s is when the run was submitted. It distinguishes the traces of runs with the same name."""
     @_builtins.property
     def content(self) -> _records_pb2.Content:
         """content holds the records, and announces their blob."""
@@ -1265,10 +1268,11 @@ class Task(_message.Message):
         kind: _builtins.str = ...,
         content: _records_pb2.Content | None = ...,
         begun_before: _builtins.int = ...,
+        run_begun_unix_s: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begun_before", b"begun_before", "content", b"content", "kind", b"kind", "round", b"round", "run_id", b"run_id", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begun_before", b"begun_before", "content", b"content", "kind", b"kind", "round", b"round", "run_begun_unix_s", b"run_begun_unix_s", "run_id", b"run_id", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

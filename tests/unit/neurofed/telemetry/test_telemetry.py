@@ -26,11 +26,18 @@ from neurofed.v1 import monitor_pb2 as m
 
 WORKERS = ["a", "b"]
 OPENED: list[Message] = [m.RunSubmitted(run_id="r", spec=a_spec()), m.RunStarted(first_round=1, workers=WORKERS)]
+BEGUN_UNIX_S = numbered(*OPENED)[0].time_unix_s
 
 
 def spans_of(*payloads: Message) -> list[Span]:
     rounds = RoundSpans()
     return [span for event in numbered(*payloads) for span in rounds.take(event)]
+
+
+def a_task(begun_unix_s: float = BEGUN_UNIX_S, begun_before: int = 0) -> fleet_pb2.Task:
+    return fleet_pb2.Task(
+        task_id="r/1/train/a", run_id="r", round=1, run_begun_unix_s=begun_unix_s, begun_before=begun_before
+    )
 
 
 def seconds(span: Span) -> tuple[float, float]:
@@ -69,6 +76,20 @@ def test_rounds_and_runs_are_traces_of_their_own() -> None:
     assert len({span.trace for span in spans}) == 2
 
 
+def test_two_runs_of_one_name_share_no_id() -> None:
+    first, events, rounds = (
+        spans_of(*OPENED, *a_round(1, WORKERS)),
+        numbered(*OPENED, *a_round(1, WORKERS)),
+        RoundSpans(),
+    )
+    events[0].time_unix_s += 1e-6
+    second = [span for event in events for span in rounds.take(event)]
+    first.append(work_span(a_task(), "a", 5, 6))
+    second.append(work_span(a_task(events[0].time_unix_s), "a", 5, 6))
+    assert len({span.trace for span in first + second}) == 2
+    assert len({span.number for span in first + second}) == len(first + second)
+
+
 def test_a_round_done_again_is_a_trace_of_its_own() -> None:
     cut = [m.RoundStarted(round=1, workers=WORKERS), m.TaskSent(worker="a", round=1, kind="train")]
     again = [m.RunStarted(first_round=1, workers=WORKERS), *a_round(1, WORKERS)]
@@ -78,7 +99,7 @@ def test_a_round_done_again_is_a_trace_of_its_own() -> None:
     assert [span.attributes["neurofed.round"] for span in rounds] == [1, 1, 1, 2]
     assert len({span.trace for span in spans}) == 4
     task = next(span for span in spans if span.trace == rounds[1].trace and span.name == "train")
-    work = work_span("r/1/train/a", "r", 1, "a", 5, 6, begun_before=1)
+    work = work_span(a_task(begun_before=1), "a", 5, 6)
     assert (work.trace, work.parent) == (task.trace, task.number)
 
 
@@ -110,7 +131,7 @@ def test_what_comes_late_or_from_nowhere_makes_no_span() -> None:
 
 def test_a_workers_span_finds_its_place_without_being_told() -> None:
     task = spans_of(*OPENED, *a_round(1, WORKERS))[0]
-    work = work_span("r/1/train/a", "r", 1, "a", 5, 3)
+    work = work_span(a_task(), "a", 5, 3)
     assert (work.trace, work.parent) == (task.trace, task.number)
     assert work.number != task.number
     assert work.end_ns == work.start_ns, "a clock set back makes no span of negative length"
@@ -168,7 +189,7 @@ def test_spans_are_sent_as_they_come(collector: tuple[str, list[Any], threading.
 
     endpoint, got, came = collector
     with contextlib.closing(SpanSender("neurofed-worker", endpoint)) as sender:
-        sender.send(work_span("r/1/train/a", "r", 1, "a", 1, 2, error="broken"))
+        sender.send(work_span(a_task(), "a", 1, 2, error="broken"))
     assert came.wait(60)
     (span,) = received(got)
     assert (span.name, span.status.message) == ("work", "broken")
@@ -180,14 +201,14 @@ def test_a_collector_that_is_not_there_is_said(monkeypatch: pytest.MonkeyPatch) 
 
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "1")
     with pytest.raises(LinkError, match="no OpenTelemetry collector answers"):
-        send_spans([work_span("r/1/train/a", "r", 1, "a", 1, 2)], "neurofed-worker", "http://127.0.0.1:1")
+        send_spans([work_span(a_task(), "a", 1, 2)], "neurofed-worker", "http://127.0.0.1:1")
 
 
 class Running:
     """A task on a chip, as `worker.link.jobs.RunningTask` is one."""
 
-    def __init__(self) -> None:
-        self.task = fleet_pb2.Task(task_id="r/1/train/a", run_id="r", round=1, kind="train")
+    def __init__(self, begun_unix_s: float) -> None:
+        self.task = a_task(begun_unix_s)
 
 
 def test_nothing_is_traced_unless_asked_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -226,7 +247,7 @@ def test_rounds_are_sent_as_they_end_and_work_finds_its_place_below(
             log.emit(payload)
         live.trace_run(log)
         with pytest.raises(ValueError, match="no data"):
-            live.trace_work(execute, "a")(Running())
+            live.trace_work(execute, "a")(Running(log.snapshot().started_unix_s))
         for payload in a_round(1, WORKERS)[3:]:
             log.emit(payload)
     names = [span.name for span in SpanSender.spans]

@@ -154,9 +154,10 @@ def test_each_message_has_its_own_time_to_live(clock):
 
 def test_a_task_says_how_often_its_round_was_begun_before():
     fleet = Fleet("a")
-    grid = _grid(fleet, earlier_attempts={1: 2})
+    grid = _grid(fleet, earlier_attempts={1: 2}, begun_unix_s=5.25)
     grid.push_messages(_messages(fleet))
     assert fleet.tasks["a"].task.begun_before == 2
+    assert fleet.tasks["a"].task.run_begun_unix_s == 5.25
     grid.push_messages(_messages(fleet, number=2))
     assert fleet.tasks["a"].task.begun_before == 0
 
