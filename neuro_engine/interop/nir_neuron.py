@@ -22,6 +22,7 @@ from typing import Any, Literal, get_args
 import numpy as np
 
 from neuro_engine import neuron as neurons
+from neuro_engine.nesting import parse_json
 from neuro_engine.neuron import LIF, leaky
 from neuro_engine.surrogate import Surrogate
 
@@ -173,7 +174,7 @@ def list_analog_inputs(nodes: Mapping[str, Any]) -> dict[str, str]:
 def restore_analog_inputs(graph: Any) -> dict[str, Any]:
     """The nodes of a graph. Those that its metadata name are replaced by marked copies."""
     nodes = dict(graph.nodes)
-    for name in nodes.keys() & json.loads((getattr(graph, "metadata", None) or {}).get(_ANALOG_INPUT, "[]")):
+    for name in nodes.keys() & parse_json((getattr(graph, "metadata", None) or {}).get(_ANALOG_INPUT, "[]")):
         nodes[name] = copy.copy(nodes[name])
         mark_analog_input(nodes[name])
     return nodes
@@ -184,7 +185,7 @@ def _read_metadata(node: Any) -> Population | None:
     if text is None:
         return None
     try:
-        metadata = json.loads(text)
+        metadata = parse_json(text)
         surrogate = None if metadata["surrogate"] is None else Surrogate(**metadata["surrogate"])
         learned = metadata.get("leaks"), metadata.get("thresholds")
         return Population(LIF(**metadata["neuron"]), surrogate, metadata["analog_input"], *learned)

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import click
 
+from neuro_engine.nesting import parse_json
 from neurofed.api.held_out_samples import add_held_out_samples
 from neurofed.api.local_run import LocalRun
 from neurofed.api.run_folder import open_stored_run
@@ -169,7 +170,7 @@ def finish_run(
     if snapshot.exit_code == StorageError.exit_code:
         pass  # the run ended because of the disk, so it has no report
     elif as_json:
-        report = json.loads((folder / REPORT_FILE).read_bytes())
+        report = parse_json((folder / REPORT_FILE).read_bytes())
         text = json.dumps({**report, "simulation": simulation}) if simulation else json.dumps(report, indent=1)
         end = end._replace(report=text)
     else:

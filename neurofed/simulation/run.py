@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, DataError, RunNotFoundError, StoppedError
 from neurofed.flower import LOCAL_RUN_NUMBER
 from neurofed.local_fleet import LocalData, count_processes_per_device, require_same_data
@@ -120,7 +121,7 @@ def resume(
         RunStateError: if another process is writing to the run.
     """
     try:
-        options = SimulationOptions(**json.loads((folder / SIMULATION_FILE).read_text())["plan"])
+        options = SimulationOptions(**parse_json((folder / SIMULATION_FILE).read_text())["plan"])
     except FileNotFoundError:
         raise RunNotFoundError(f"no simulated run in {folder}: {SIMULATION_FILE} is missing") from None
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -271,7 +272,7 @@ def _create_executor(
 
 def _compare_devices(run: Run, device_name: str) -> None:
     """Store the device of the simulation. Tell the user if earlier rounds ran on another one."""
-    stored = json.loads((run.folder / SIMULATION_FILE).read_text())
+    stored = parse_json((run.folder / SIMULATION_FILE).read_text())
     text = describe_device_change({_CLIENTS: stored.get("device", "")}, {_CLIENTS: device_name})
     if run.snapshot.rounds and text:
         run.log.emit(RunNoted(text=text))

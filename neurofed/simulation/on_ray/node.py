@@ -16,6 +16,7 @@ from typing import Any
 
 from flwr.app import RecordDict
 
+from neuro_engine.nesting import parse_json
 from neurofed import flower
 from neurofed.errors import ConfigError
 from neurofed.options.settings import key_to_field
@@ -121,7 +122,7 @@ def _replace_paths(config: Any, chips: Mapping[str, str], settings: Mapping[str,
         config["chip"] = chips[config["chip"]]
     if settings and "settings" in config:
         others = {
-            key: text for key, text in json.loads(config["settings"]).items() if key_to_field(key) not in settings
+            key: text for key, text in parse_json(config["settings"]).items() if key_to_field(key) not in settings
         }
         config["settings"] = json.dumps({**others, **settings}, sort_keys=True)
 
