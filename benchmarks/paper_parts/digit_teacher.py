@@ -5,16 +5,14 @@ Many digits fit one noisy input, and a small teacher can draw them sharply. So T
 
 from __future__ import annotations
 
-import gzip
 from collections.abc import Callable
 from functools import cached_property
 from pathlib import Path
 
-import numpy as np
 import torch
 import torch.nn.functional as F
 from safetensors.torch import load_file, save
-from support.places import data_folder
+from support.datasets import read_mnist
 from torch import Tensor, nn
 
 from benchmarks.support.ledger import Row
@@ -58,7 +56,7 @@ class DigitStudy:
                 torch.arange(sum(sizes)) % 10,
             )
         else:
-            scans, labels = _read_mnist("images-idx3", 16).view(-1, 1, 28, 28), _read_mnist("labels-idx1", 8).long()
+            scans, labels = read_mnist("images-idx3", 16).view(-1, 1, 28, 28), read_mnist("labels-idx1", 8).long()
         images = encode(WHITE * (F.pad(scans, (2, 2, 2, 2)) / 127.5 - 1))
         parts = torch.randperm(len(labels), generator=generator).split(sizes)
         return {name: (images[part], labels[part]) for name, part in zip(_DIGITS, parts, strict=True)}
@@ -128,13 +126,6 @@ class DigitStudy:
             "psnr_db": float((10 * (4 / (pair[0] - pair[1]).square().mean((1, 2, 3))).log10()).mean()),
             "read_rightly": float((judge(pair[0]).argmax(1) == labels).float().mean()),
         }
-
-
-def _read_mnist(name: str, header_bytes: int) -> Tensor:
-    path = data_folder() / "video" / "mnist_t10k" / f"t10k-{name}-ubyte.gz"
-    if not path.is_file():
-        raise SystemExit(f"there is no {path}: set NEUROFED_DATA, or use --quick")
-    return torch.from_numpy(np.frombuffer(gzip.decompress(path.read_bytes()), np.uint8, offset=header_bytes).copy())
 
 
 def degrade(x0: Tensor, generator: torch.Generator) -> Tensor:

@@ -1,4 +1,4 @@
-"""The CPU time of a round of a recurrent network with many time steps: in `federate`, and in a hand-written loop."""
+"""The CPU time of a round of a recurrent network with many time steps: under the meter, and in a hand-written loop."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def _federate(
 ) -> None:
     with tempfile.TemporaryDirectory() as folder:
         options: dict[str, Any] = {"optimizer": "sgd", "lr": _LR, "batch_size": _BATCH, "trace": trace}
-        neurofed.federate(network, clients, test, rounds=rounds, progress=tick, out=folder, **options)
+        neurofed.federate(network, clients, test, rounds=rounds, progress=tick, out=folder, own_forward=True, **options)
 
 
 def time_rounds(*, steps: int, batches: int, rounds: int, turns: int) -> dict[str, float]:

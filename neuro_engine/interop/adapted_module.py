@@ -128,7 +128,7 @@ class AdaptedModule:
         restore_state: turns a `state_dict` of the network into one of the module.
         input_layout: how the network takes examples, see `arrange_batch`.
         repeats: number of time steps for which the network takes an example without time; 0 means as it is.
-        note: why the module was not converted, if it has neurons of a library.
+        note: why the module was not converted, if it has spiking neurons.
         outputs: number of outputs for an example; 0 unless they are a vector.
         output_shape: of the module's output for a batch of the trial.
         has_clear_time: False if the output's time steps and classes could be either way round.

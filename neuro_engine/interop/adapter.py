@@ -1,7 +1,7 @@
 """Makes a network for the chip of any torch module, and turns its trained weights back into those of the module.
 
-A module of snnTorch or SpikingJelly is converted, if the result gives the same outputs and trains in the same way. Any
-other module keeps its own forward method, and `neuro_engine.meter` counts it.
+A module with neurons of snnTorch or SpikingJelly, or with hand-written ones, is converted, if the result gives the same
+outputs and trains in the same way. Any other module keeps its own forward method, and `neuro_engine.meter` counts it.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ from neuro_engine.interop.adapted_module import AdaptedModule, FirstCall, OwnFor
 from neuro_engine.interop.arguments import Inputs, to_arguments
 from neuro_engine.interop.input_kinds import are_spikes, get_input_kinds, mark_analog_inputs
 from neuro_engine.interop.module_call import InputLayout, ModuleCall, OutputSelector, arrange_batch
-from neuro_engine.interop.module_conversion import convert_module
-from neuro_engine.interop.module_copy import OriginalModule, copy_module, find_hooked, find_reached_parameters
+from neuro_engine.interop.module_conversion import convert_module, find_lost_hook
+from neuro_engine.interop.module_copy import OriginalModule, copy_module, find_reached_parameters
 from neuro_engine.interop.module_layout import AmbiguousLayoutError, DrawBatch, choose_probe_size, find_layout
+from neuro_engine.interop.neuron_recorder import ThresholdWatch
 from neuro_engine.interop.output_axes import find_output_axes
 from neuro_engine.layer_names import OWN_PREFIX
 from neuro_engine.layers import EngineLayer, SpikingLayer
@@ -76,10 +77,13 @@ def adapt_module(
         call = ModuleCall(module, "batch-first", output, original)
         call.steps = steps
         probe = draw(range(_fit_layout(call, draw, layout, batch_size)))
-        call, states = _run_first_batch(call, probe)
+        with ThresholdWatch() as watch:
+            call, states = _run_first_batch(call, probe)
         if call.last_outputs is not None:
             keep_forward = "output= chooses several tensors"
-        adapted = _choose_network(call, probe, states, keep_forward, check_training=check_training)
+        adapted = _choose_network(
+            call, probe, states, keep_forward, fires=watch.has_seen, check_training=check_training
+        )
         return _inspect(replace(adapted, first_call=_describe_first_call(module, call, probe, states)), probe)
 
 
@@ -158,7 +162,7 @@ def _describe_first_call(module: nn.Module, call: ModuleCall, probe: Inputs, sta
 
 
 def _choose_network(
-    call: ModuleCall, probe: Inputs, states: Sequence[str], keep_forward: str, *, check_training: bool
+    call: ModuleCall, probe: Inputs, states: Sequence[str], keep_forward: str, *, fires: bool, check_training: bool
 ) -> AdaptedModule:
     module, note = call.module, ""
     parts = list(module.modules())
@@ -168,8 +172,8 @@ def _choose_network(
         with torch.no_grad():
             if module.eval()(arrange_batch(probe, call.layout)).dim() == 2:
                 return AdaptedModule(module, call, dict, call.layout)
-    if any(map(is_library_neuron, parts)) and not any(isinstance(part, EngineLayer) for part in parts):
-        if check_training and (hooked := find_hooked(module)):
+    if (fires or any(map(is_library_neuron, parts))) and not any(isinstance(part, EngineLayer) for part in parts):
+        if check_training and (hooked := find_lost_hook(module)):
             keep_forward = f"{hooked} has a hook"
         if not keep_forward and isinstance(probe, Tensor):
             try:

@@ -16,6 +16,7 @@ from neuro_engine.interop.module_copy import copy_module
 from neuro_engine.interop.module_layout import are_mostly_equal
 from neuro_engine.layers import Dropout
 from neuro_engine.layers.shaping import StepDropout
+from neuro_engine.uncounted import is_library_neuron
 
 _GAIN = 3.0
 """Factor on the weights, so that an untrained network fires."""
@@ -81,12 +82,15 @@ class ConversionCheck:
             if not part.training and "Dropout" in type(part).__name__:
                 raise ValueError(f"it keeps {name} in evaluation mode")
         before = {name: x.clone() for name, x in module.state_dict().items()}
+        counters = _list_counters(module)
         direction, masks, our_masks = torch.randn_like(self._expected), _SkipDropout(), self._skip_dropout()
         with torch.enable_grad():
             with masks:
                 output = self._run_module()
             output.backward(direction)
             self._run_network().backward(direction)
+        if changed := sorted(name for name, count in _list_counters(module).items() if counters.get(name) != count):
+            raise ValueError(f"it counts its calls in {changed[0]}, so later ones may differ: remove this counter")
         if masks.drawn != sum(our_masks):
             raise ValueError("the converted network would keep each dropout mask for all time steps")
         largest = max(float(x.grad.abs().max()) for x in module.parameters() if x.grad is not None)
@@ -98,7 +102,7 @@ class ConversionCheck:
         errors = {
             name: self._measure_error(before[name], theirs, ours[name])
             for name, theirs in module.state_dict().items()
-            if theirs.is_floating_point() and theirs.shape == before[name].shape
+            if theirs.is_floating_point() and theirs.shape == before[name].shape == ours[name].shape  # else a state
         }
         if wrong := [name for name, error in errors.items() if not error <= 1]:
             raise ValueError(f"the converted network would train {', '.join(wrong[:3])} differently")
@@ -135,6 +139,14 @@ class _SkipDropout(TorchFunctionMode):
 
 def _count_mask(dropout: nn.Module, x: Tensor) -> int:
     return (x if isinstance(dropout, StepDropout) else x[0]).numel()
+
+
+def _list_counters(module: nn.Module) -> dict[str, int]:
+    """The whole numbers among the attributes. Hand-written neurons may change their surrogate by such a number."""
+    if any(map(is_library_neuron, module.modules())):
+        return {}
+    attributes = ((f"{name}.{key}", x) for name, part in module.named_modules() for key, x in vars(part).items())
+    return {name.lstrip("."): x for name, x in attributes if type(x) is int}
 
 
 def _cast_inputs(dtype: torch.dtype, _module: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:

@@ -1,7 +1,9 @@
-"""Converts a user's module of snnTorch or SpikingJelly so that its trained weights can go back."""
+"""Converts a user's spiking module so that its trained weights can go back."""
 
 from __future__ import annotations
 
+import inspect
+from collections.abc import Callable
 from dataclasses import replace
 from functools import cache, partial
 
@@ -15,11 +17,15 @@ from neuro_engine.interop.convert_neurons import (
     convert_snntorch_neurons,
     convert_spikingjelly_neurons,
 )
-from neuro_engine.interop.module_call import ModuleCall
-from neuro_engine.interop.module_copy import copy_module
+from neuro_engine.interop.module_call import ModuleCall, OutputSelector
+from neuro_engine.interop.module_copy import copy_module, find_hooked
+from neuro_engine.interop.neuron_fit import convert_written_neurons
+from neuro_engine.interop.neuron_recorder import NeuronRecorder
 from neuro_engine.interop.traced import build_network, record_forward
 from neuro_engine.interop.weight_links import WeightLinks, record_links
+from neuro_engine.layers import Current, EngineLayer
 from neuro_engine.network import SpikingNetwork
+from neuro_engine.uncounted import is_library_neuron
 
 
 def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> AdaptedModule:
@@ -31,6 +37,8 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
     module = call.module.train()
     with record_links() as links:
         network, steps = _build_network(call, probe, exact=check_training)
+    if not (any(map(is_library_neuron, module.modules())) or any(map(_fires, network.modules()))):
+        raise ValueError("its output depends on no spikes")
     _match_parameters(network, module, links)
     restore = partial(_restore_state, network, module, links)
     adopt = partial(_import_state, call, probe, exact=check_training)
@@ -46,15 +54,39 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
     raise ValueError("the converted network gives other outputs")
 
 
+def find_lost_hook(module: nn.Module) -> str | None:
+    """The name of a layer or parameter with a hook that a converted network would not have. None if there is none."""
+    scratch = copy_module(module)
+    for parameter in scratch.parameters():
+        for key in _list_autapse_hooks(parameter):
+            (parameter._backward_hooks or {}).pop(key)
+    return find_hooked(scratch)
+
+
+def _list_autapse_hooks(parameter: Tensor) -> dict[int, Callable[[Tensor], Tensor | None]]:
+    """The hooks with which Norse keeps the diagonal of its recurrent weights at 0, by their keys."""
+    functions = {key: x for key, x in (parameter._backward_hooks or {}).items() if inspect.isfunction(x)}
+    return {key: x for key, x in functions.items() if x.__module__.startswith("norse.") and "autapse" in x.__name__}
+
+
 def _build_network(call: ModuleCall, probe: Tensor, *, exact: bool) -> tuple[ScoreNetwork, int]:
     """The network with the module's weights, and the time steps of its forward method."""
     neurons_of = cache(partial(_convert_neurons, exact=exact))
-    inputs = (probe[None] if call.layout == "batch-first" else probe.transpose(0, 1)).contiguous()
+    make_recorder: Callable[..., NeuronRecorder] = NeuronRecorder
+    output: OutputSelector | None = call.select
+    example = probe if call.layout == "batch-first" else probe.transpose(0, 1)
+    one_step = call.layout == "step" and any(map(is_library_neuron, call.module.modules()))
+    if one_step:
+        example = example[0]
+    elif call.layout == "step":  # hand-written neurons show their state only in a loop over time
+        example, output = probe, None
+        make_recorder = partial(NeuronRecorder, forward=lambda x: call(x.transpose(0, 1)))
+    elif call.layout == "batch-first":
+        make_recorder = partial(NeuronRecorder, input_time_axis=1)
     call.reset()
     with call.original.redirect(call.module):
-        example = inputs if call.layout == "time-first" else inputs[0]
-        nodes, last, steps = record_forward(call.module, neurons_of, example, call.select)
-        if call.layout == "step":  # the caller has the loop over time
+        nodes, last, steps = record_forward(call.module, neurons_of, example.contiguous(), output, make_recorder)
+        if one_step:  # the caller has the loop over time
             nodes = {name: replace(node, repeats=True) for name, node in nodes.items()}
         return ScoreNetwork(dict(build_network(nodes, neurons_of, last, steps, exact=exact).layers)), steps
 
@@ -69,7 +101,14 @@ def _import_state(call: ModuleCall, probe: Tensor, state: State, *, exact: bool)
 
 
 def _convert_neurons(module: nn.Module, *, exact: bool) -> ConvertedNeurons | None:
-    return convert_snntorch_neurons(module, None, exact=exact) or convert_spikingjelly_neurons(module, None)
+    of_snntorch = convert_snntorch_neurons(module, None, exact=exact)
+    return of_snntorch or convert_spikingjelly_neurons(module, None) or convert_written_neurons(module)
+
+
+def _fires(layer: nn.Module) -> bool:
+    """The layer in a `Current` has neurons that are not used."""
+    parts = [] if isinstance(layer, Current) else layer.children()
+    return any(isinstance(part, EngineLayer) and part.surrogate is not None for part in parts)
 
 
 def _match_parameters(network: SpikingNetwork, module: nn.Module, links: WeightLinks) -> None:
@@ -92,6 +131,8 @@ def _match_parameters(network: SpikingNetwork, module: nn.Module, links: WeightL
             if not parameter.isfinite().all():
                 raise ValueError(f"{layer_name}: its {name} is infinite, as for a beta of 0 or 1")
             parameter.requires_grad_(owner.requires_grad)
+            for hook in _list_autapse_hooks(owner).values():
+                parameter.register_hook(hook)
 
 
 def _restore_state(network: SpikingNetwork, module: nn.Module, links: WeightLinks, state: State) -> dict[str, Tensor]:

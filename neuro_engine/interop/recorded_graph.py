@@ -47,7 +47,7 @@ class TensorOrigin:
         node: the layer whose output it is; "" is the network's input.
         time: the time steps.
         steps: how many time steps; for `Time.STEP` the number of the step, from 0.
-        axis: the axis of the time steps, for `Time.MOVED`.
+        axis: the axis of the time steps, for `Time.MOVED`. For `Time.FOLDED`, where they were.
     """
 
     node: str
@@ -58,7 +58,7 @@ class TensorOrigin:
     @property
     def leading(self) -> int:
         """Number of axes before the features. `Time.WHOLE` may have one more."""
-        return 2 if self.time is TimeLayout.ALL else 1
+        return 2 if self.time in (TimeLayout.ALL, TimeLayout.MOVED) and self.axis < 2 else 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,10 @@ class RecordedGraph:
         nodes: layers and operations by name, in the order in which they first ran.
         steps: number of time steps that the network ran.
         time_axes: the axis of the time steps, for the inputs that have one.
+        input_time_axis: which of the input's first two axes has the time steps, if these are folded to one.
     """
+
+    input_time_axis = 0
 
     def __init__(self, network: nn.Module) -> None:
         self.nodes: dict[str, Node] = {}
@@ -167,9 +170,9 @@ class RecordedGraph:
         """A value that any layer can take. A sum or mean over time is computed here, not at the network's end.
 
         Raises:
-            ValueError: if the time steps are on another axis than the first.
+            ValueError: if the time steps are behind an axis of the features.
         """
-        if value.time is TimeLayout.MOVED:
+        if value.time is TimeLayout.MOVED and value.axis > 1:
             raise ValueError(f"expected the time steps on the first axis, got them on axis {value.axis}")
         if value.time in (TimeLayout.SUM, TimeLayout.MEAN):
             return self.reduce_time(value, "sum" if value.time is TimeLayout.SUM else "mean")

@@ -73,6 +73,7 @@ class Recorder(RecordedGraph, TorchFunctionMode):
     def __init__(self, network: nn.Module, is_neuron: Callable[[nn.Module], bool]) -> None:
         super().__init__(network)
         self._network, self._is_neuron = network, is_neuron
+        self._forward: Callable[..., Any] = network
         self._calls: dict[str, int] = {}
         self._input_of: dict[str, str] = {}
         self._paused = False
@@ -94,21 +95,20 @@ class Recorder(RecordedGraph, TorchFunctionMode):
                 node = self.node(f"input{n}", "input", ("",)) if len(inputs) > 1 else ""
                 self.note(x, TensorOrigin(node, TimeLayout.WHOLE))
             with self:
-                result = self._network(*inputs)
+                result = self._forward(*inputs)
                 return result if output is None else output(result)
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         """Run a torch function and note what its result holds."""
-        kwargs = kwargs or {}
+        kwargs, name = kwargs or {}, name_function(func)
         first = self._lookup(args[0]) if args and id(args[0]) in self._values and not self._paused else None
         alias = args[0].detach() if first is not None and func.__name__ in _RESHAPING_IN_PLACE else None
         result = func(*args, **kwargs)
-        if first is not None and result is args[0]:  # in place: the rule needs what the tensor held before
+        if first is not None and (result is args[0] or name == "setitem"):  # the rule needs what the tensor held before
             args = args if alias is None else (alias, *args[1:])
             self.note(args[0], first)
-        name = (func.__self__ if func.__name__ == "__get__" else func).__name__.strip("_")
         if name.startswith(_RANDOM) and not self._paused:
-            self.note(result, f"cannot convert the random numbers{_source_line()}: draw them before the network")
+            self.note(result, f"cannot convert the random numbers{source_line()}: draw them before the network")
         if self._paused or not self.knows([*args, *kwargs.values()]):
             return result
         if name == "item":
@@ -125,7 +125,7 @@ class Recorder(RecordedGraph, TorchFunctionMode):
                 content = RULES[name](self, result, *args, **kwargs)
             except (KeyError, TypeError, ValueError) as error:
                 reason = f" ({error})" if isinstance(error, ValueError) else ""
-                content = f"cannot convert the operation {name!r}{_source_line()}{reason}"
+                content = f"cannot convert the operation {name!r}{source_line()}{reason}"
                 if str(error).startswith("cannot convert"):  # an operand could not: that is the cause
                     content = str(error)
         if content is not None:
@@ -263,14 +263,22 @@ def takes_all_steps(module: Any) -> bool:
     return multi_step or getattr(module, "step_mode", "s") == "m"
 
 
+def name_function(func: Any) -> str:
+    """The name of a torch function or of a tensor's property, without underscores at its ends."""
+    return str((func.__self__ if func.__name__ == "__get__" else func).__name__).strip("_")
+
+
 def _checks_distribution() -> bool:
     """Whether the caller of a torch function is in `torch.distributions`, which only looks at values to check them."""
-    return str(sys._getframe(2).f_globals.get("__name__")).startswith("torch.distributions.")
+    frame = sys._getframe(1)
+    while frame.f_back and frame.f_code.co_name == "__torch_function__":
+        frame = frame.f_back
+    return str(frame.f_globals.get("__name__")).startswith("torch.distributions.")
 
 
 def _data_dependence_error(function: str) -> ValueError:
     return ValueError(
-        f"the forward method looks at values ({function}){_source_line()}; it must run the same layers for all inputs"
+        f"the forward method looks at values ({function}){source_line()}; it must run the same layers for all inputs"
     )
 
 
@@ -278,7 +286,7 @@ def _is_zero(x: Tensor) -> bool:
     return not torch.count_nonzero(x)
 
 
-def _source_line() -> str:
+def source_line() -> str:
     """The line of the network's source that is running, for a message."""
     frame = sys._getframe(1)
     interop_folder = str(Path(__file__).parent)

@@ -7,6 +7,7 @@ cannot be converted.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
@@ -27,6 +28,12 @@ _AXES = {"Linear": 1, "Conv1d": 2, "Conv2d": 3, "ConvTranspose2d": 3, "AvgPool2d
 def record_layer(run: RecordedGraph, name: str, part: Any, x: Tensor) -> TensorOrigin:
     """Store a layer that runs on `x`, in a form that can be converted for tensors of that shape."""
     value, kind = run.value(x), type(part).__name__
+    if value.time is TimeLayout.MOVED and kind not in (
+        "Linear",
+        "Dropout",
+        "Identity",
+    ):  # others take time for channels
+        raise ValueError(f"expected the time steps on the first axis, got them on axis {value.axis}")
     if value.time is TimeLayout.WHOLE and kind in _AXES and x.dim() > _AXES[kind]:
         run.axis(value, -_AXES[kind], x.dim())
     if kind == "AdaptiveAvgPool2d":
@@ -153,8 +160,8 @@ def _record_join(
         raise ValueError("its operands are of different time steps; recurrent connections cannot be converted")
     dims, like = max(x.dim() for x in tensors), next(iter(times.values()), TensorOrigin("", TimeLayout.WHOLE))
     for value, x in zip(values, tensors, strict=True):
-        if value.time is TimeLayout.WHOLE and like.time is TimeLayout.ALL and x.dim() == dims:
-            run.note_time_axis(value, 0)
+        if value.time is TimeLayout.WHOLE and like.leading == 2 and x.dim() == dims:
+            run.note_time_axis(value, like.axis)
         elif value.time is not TimeLayout.CONSTANT and x.dim() - value.leading != dims - like.leading:
             raise ValueError("expected operands with the same number of axes")
     name = part if isinstance(part, str) else type(part).__name__.lower()
@@ -220,6 +227,15 @@ def _record_matmul(run: RecordedGraph, result: Tensor, a: Tensor, b: Tensor) -> 
     return _record_join(run, MatMul(), [run.value(a), run.value(b)], (a, b))
 
 
+def _record_einsum(run: RecordedGraph, result: Tensor, equation: str, *operands: Any) -> TensorOrigin:
+    """A matrix on the last axis, as in "bti,io->bto"."""
+    x, weight, *others = operands[0] if len(operands) == 1 else operands
+    found = re.fullmatch(r"([\w.]+)(\w),(\2\w|\w\2)->\1(?!\2)(\w)", equation.replace(" ", ""))
+    if others or found is None or found[4] not in found[3]:
+        raise ValueError("only the product of the last axis with a matrix is supported")
+    return _record_linear(run, result, x, weight.T if found[3][0] == found[2] else weight)
+
+
 def _record_concatenate(run: RecordedGraph, result: Tensor, tensors: Sequence[Tensor], dim: int = 0) -> TensorOrigin:
     values = [run.value(x) for x in tensors]
     (axis,) = {run.axis(value, dim, result.dim()) for value in values}
@@ -247,6 +263,7 @@ RULES: dict[str, Rule] = {
     **dict.fromkeys(("isub", "sub", "subtract"), _record_subtract),
     "rsub": lambda run, result, a, b: _record_subtract(run, result, b, a),
     "broadcast_tensors": _record_new,  # returns the tensors themselves if their shapes are equal
+    "einsum": _record_einsum,
     "linear": _record_linear,
     "norm": _record_norm,
     "avg_pool1d": _pool1d_rule("mean"),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any, Literal
 
 from torch import Tensor, nn
@@ -19,6 +18,8 @@ def _sequence_value(node: str, steps: int, axis: int) -> TensorOrigin:
 
 
 def _record_stack(run: RecordedGraph, result: Tensor, tensors: Sequence[Tensor], dim: int = 0) -> TensorOrigin:
+    for x in filter(run.knows, tensors):  # their errors name a cause
+        run.value(x)
     values = [run.value(x) for x in tensors]
     if len({value.node for value in values}) > 1:
         raise ValueError("only the time steps of one layer can be stacked")
@@ -69,11 +70,12 @@ def _record_reshape(run: RecordedGraph, result: Tensor, x: Tensor, *args: Any, *
         return TensorOrigin(before.node, TimeLayout.ALL, 1)
     value, lead = before, before.leading
     folds = len(old) > 1 and new[:1] == (old[0] * old[1],) and new[:2] != old[:2]
-    if folds and (before.time is TimeLayout.ALL or (before.time is TimeLayout.WHOLE and old[1] > 1)):
-        run.note_time_axis(before, 0)
-        value, lead = TensorOrigin(before.node, TimeLayout.FOLDED, old[0]), 2
-    elif before.time is TimeLayout.FOLDED and new[:2] == (before.steps, old[0] // before.steps):
-        value = replace(before, time=TimeLayout.ALL)
+    if folds and (before.leading == 2 or (before.time is TimeLayout.WHOLE and old[1] > 1)):
+        axis = run.input_time_axis if before.time is TimeLayout.WHOLE else before.axis
+        run.note_time_axis(before, axis)
+        value, lead = TensorOrigin(before.node, TimeLayout.FOLDED, old[axis], axis), 2
+    elif before.time is TimeLayout.FOLDED and new[:2] == _unfold(before, old[0]):
+        value = _sequence_value(before.node, before.steps, before.axis)
     elif new[:lead] != old[:lead]:
         raise ValueError("it mixes the axis of the batch with others")
     features = new[value.leading :]
@@ -88,6 +90,30 @@ def _record_reshape(run: RecordedGraph, result: Tensor, x: Tensor, *args: Any, *
         features = new[2:]
     part = nn.Flatten() if len(features) == 1 else nn.Unflatten(1, tuple(features))
     return run.layer(type(part).__name__.lower(), part, value)
+
+
+def _unfold(value: TensorOrigin, size: int) -> tuple[int, int]:
+    """The two axes that were folded to one of this size."""
+    return (size // value.steps, value.steps) if value.axis else (value.steps, size // value.steps)
+
+
+def _record_assignment(run: RecordedGraph, result: None, record: Tensor, index: Any, x: Any) -> TensorOrigin:
+    """The next time step is written into a tensor for all, as in `spikes[:, t] = x`."""
+    indices = _expand_ellipsis(list(index) if isinstance(index, tuple) else [index], record.dim())
+    positions = [(axis, i) for axis, i in enumerate(indices) if not (isinstance(i, slice) and i == slice(None))]
+    if len(positions) != 1 or type(positions[0][1]) is not int or not isinstance(x, Tensor):
+        raise ValueError("only whole time steps can be written into a tensor")
+    (axis, step), value = positions[0], run.value(x)
+    before = run.value(record) if step else _sequence_value(value.node, 0, axis)
+    if (before, value) != (_sequence_value(value.node, step, axis), TensorOrigin(value.node, TimeLayout.STEP, step)):
+        raise ValueError("the time steps must be complete and in order")
+    run.steps = max(run.steps, record.shape[axis])
+    return _sequence_value(value.node, step + 1, axis)
+
+
+def _expand_ellipsis(indices: list[Any], dims: int) -> list[Any]:
+    at = next((place for place, i in enumerate(indices) if i is Ellipsis), None)
+    return indices if at is None else [*indices[:at], *[slice(None)] * (dims - len(indices) + 1), *indices[at + 1 :]]
 
 
 def _record_repeat(run: RecordedGraph, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> TensorOrigin:
@@ -106,10 +132,7 @@ def _record_index(run: RecordedGraph, result: Tensor, x: Tensor, index: Any) -> 
         raise ValueError("only numbers and slices are supported as indices")
     if None in indices and result.numel() == x.numel():
         return _record_reshape(run, result, x)
-    if Ellipsis in indices:
-        at = indices.index(Ellipsis)
-        indices[at : at + 1] = [slice(None)] * (x.dim() - len(indices) + 1)
-    dropped_axes = 0
+    indices, dropped_axes = _expand_ellipsis(indices, x.dim()), 0
     for axis, (i, size) in enumerate(zip(indices, x.shape, strict=False)):
         if isinstance(i, int) and (value.time is TimeLayout.WHOLE or (value.time in _SEQUENCES and axis == value.axis)):
             run.note_time_axis(value, axis)
@@ -172,5 +195,6 @@ SHAPE_RULES: dict[str, Rule] = {
     "permute": _record_permute,
     "stack": _record_stack,
     "getitem": _record_index,
+    "setitem": _record_assignment,
     "unbind": _record_unbind,
 }

@@ -63,6 +63,7 @@ def record_forward(
     neurons_of: NeuronsOf,
     example: Tensor | tuple[Tensor, ...],
     output: Callable[[Any], Any] | None = None,
+    make_recorder: Callable[[nn.Module, Callable[[nn.Module], bool]], Recorder] = Recorder,
 ) -> tuple[dict[str, Node], TensorOrigin, int]:
     """Run a forward method once. Returns the nodes, the output, and the number of time steps.
 
@@ -71,6 +72,7 @@ def record_forward(
         neurons_of: converts neurons.
         example: a batch as the forward method takes it, or one for each of its arguments.
         output: chooses the output from what the forward method returns.
+        make_recorder: takes the arguments of `Recorder`.
 
     Raises:
         ValueError: if a layer or an operation cannot be converted; the message names it.
@@ -79,7 +81,7 @@ def record_forward(
     tensors = [x for x in examples if isinstance(x, Tensor)]
     if len(tensors) < len(examples):
         raise ValueError(f"expected a tensor as the example, got {', '.join(type(x).__name__ for x in examples)}")
-    recorder = Recorder(module, lambda part: neurons_of(part) is not None)
+    recorder = make_recorder(module, lambda part: neurons_of(part) is not None)
     value, start = _select_output(recorder, recorder.run(tensors, output)), 0
     for n, x in enumerate(tensors if len(tensors) > 1 else []):
         axis = recorder.time_axes.get(f"input{n}")
@@ -249,7 +251,7 @@ class _NetworkBuilder:
         layer = convert_stateless(part)
         if not (self._exact and isinstance(layer, Dropout)):
             return layer
-        sees_steps = node.repeats or node.time in (TimeLayout.ALL, TimeLayout.FOLDED)
+        sees_steps = node.repeats or node.time in (TimeLayout.ALL, TimeLayout.FOLDED, TimeLayout.MOVED)
         is_torch = isinstance(part, nn.Dropout)  # SpikingJelly's dropout keeps its mask for all steps
         return build_module_dropout(layer.p, each_step=sees_steps and is_torch)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import shutil
 import subprocess
 import sys
@@ -62,6 +63,14 @@ def load_cifar10(quick: bool) -> tuple[str, LabelledImages, LabelledImages]:
         return LabelledImages(pixels, torch.tensor([classes.index(name) for _, name, _ in keys]))
 
     return "CIFAR-10 (JPEG)", part("train"), part("test")
+
+
+def read_mnist(name: str, header_bytes: int) -> Tensor:
+    """The bytes of a file of MNIST's test set, after its header."""
+    path = data_folder() / "video" / "mnist_t10k" / f"t10k-{name}-ubyte.gz"
+    if not path.is_file():
+        raise SystemExit(f"there is no {path}: set NEUROFED_DATA, or use --quick")
+    return torch.from_numpy(np.frombuffer(gzip.decompress(path.read_bytes()), np.uint8, offset=header_bytes).copy())
 
 
 FOLDS = 5

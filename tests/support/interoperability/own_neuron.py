@@ -1,7 +1,7 @@
 """The CPU time of a round of `federate` with a hand-written neuron, over that of an epoch of a plain torch loop.
 
-`federate` has its default settings, so it counts. Its round includes aggregation, checkpoint and evaluation. The loop
-runs between its rounds, in the same process and on the same random data.
+`federate` keeps the forward method, so the meter counts. Its round includes aggregation, checkpoint and evaluation. The
+loop runs between its rounds, in the same process and on the same random data.
 
 python -m support.interoperability.own_neuron
 """
@@ -94,7 +94,7 @@ def _compare(name: str, build: Callable[[], nn.Module], shape: tuple[int, ...], 
     with tempfile.TemporaryDirectory() as out:
         inputs, labels = data[:_BATCH]
         test = TensorDataset(inputs.flip(1), labels)  # a run does not score training examples
-        neurofed.federate(network, [data], test, rounds=rounds, progress=train_plain_epoch, out=out)
+        neurofed.federate(network, [data], test, rounds=rounds, progress=train_plain_epoch, out=out, own_forward=True)
     plain_s = [end - begin for begin, end in epochs[1:]]
     round_s = [after[0] - before[1] for before, after in itertools.pairwise(epochs)]
     return {

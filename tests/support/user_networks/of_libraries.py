@@ -1,4 +1,9 @@
-"""Networks with the ordinary options of snnTorch and SpikingJelly."""
+"""Networks with the ordinary options of snnTorch and SpikingJelly.
+
+The body of each loop over time is a method `step`, so that the benchmark can compile it.
+"""
+
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -19,12 +24,16 @@ class FeedForward(nn.Module):
         self.fc2 = nn.Linear(256, 20)
         self.lif2 = snn.Leaky(beta=0.9, spike_grad=fast_sigmoid())
 
+    def step(self, frame: Tensor, mem1: Tensor, mem2: Tensor) -> Any:
+        spk1, mem1 = self.lif1(self.fc1(frame), mem1)
+        spk2, mem2 = self.lif2(self.fc2(spk1), mem2)
+        return spk2, mem1, mem2
+
     def forward(self, x: Tensor) -> Tensor:
         mem1, mem2 = self.lif1.reset_mem(), self.lif2.reset_mem()
         record = []
         for frame in x.unbind(1):
-            spk1, mem1 = self.lif1(self.fc1(frame), mem1)
-            spk2, mem2 = self.lif2(self.fc2(spk1), mem2)
+            spk2, mem1, mem2 = self.step(frame, mem1, mem2)
             record.append(spk2)
         return torch.stack(record).sum(0)
 
@@ -41,12 +50,16 @@ class Recurrent(nn.Module):
         self.fc2 = nn.Linear(256, 20)
         self.out = snn.Leaky(beta=0.9, reset_mechanism="none")
 
+    def step(self, frame: Tensor, spk1: Tensor, mem1: Tensor, mem2: Tensor) -> Any:
+        spk1, mem1 = self.lif1(self.fc1(frame), spk1, mem1)
+        _, mem2 = self.out(self.fc2(spk1), mem2)
+        return spk1, mem1, mem2
+
     def forward(self, x: Tensor) -> Tensor:
         spk1, mem1 = self.lif1.reset_mem()
         mem2, record = self.out.reset_mem(), []
-        for step in range(x.shape[1]):
-            spk1, mem1 = self.lif1(self.fc1(x[:, step]), spk1, mem1)
-            _, mem2 = self.out(self.fc2(spk1), mem2)
+        for frame in x.unbind(1):
+            spk1, mem1, mem2 = self.step(frame, spk1, mem1, mem2)
             record.append(mem2)
         return torch.stack(record).mean(0)
 
@@ -61,13 +74,18 @@ class SecondOrder(nn.Module):
         self.fcs = nn.ModuleList([nn.Linear(40, 128), nn.Linear(128, 128), nn.Linear(128, 12)])
         self.lifs = nn.ModuleList([snn.Synaptic(alpha=0.8, beta=0.9) for _ in self.fcs])
 
+    def step(self, spikes: Tensor, *states: Any) -> Any:
+        after = []
+        for fc, lif, state in zip(self.fcs, self.lifs, states, strict=True):
+            spikes, syn, mem = lif(fc(spikes), *state)
+            after.append((syn, mem))
+        return spikes, *after
+
     def forward(self, x: Tensor) -> Tensor:
         states = [lif.reset_mem() for lif in self.lifs]  # type: ignore[operator]
         record = []
         for frame in x.unbind(1):
-            spikes = frame
-            for n, (fc, lif) in enumerate(zip(self.fcs, self.lifs, strict=True)):
-                spikes, *states[n] = lif(fc(spikes), *states[n])
+            spikes, *states = self.step(frame, *states)
             record.append(spikes)
         return torch.stack(record).mean(0)
 
@@ -85,13 +103,17 @@ class LearnedBeta(nn.Module):
         self.lif2 = snn.Leaky(beta=torch.empty(128).uniform_(0.5, 0.95), learn_beta=True)
         self.fc3 = nn.Linear(128, 6)
 
+    def step(self, frame: Tensor, mem1: Tensor, mem2: Tensor) -> Any:
+        spk1, mem1 = self.lif1(self.fc1(frame), mem1)
+        spk2, mem2 = self.lif2(self.fc2(spk1), mem2)
+        return self.fc3(spk2), mem1, mem2
+
     def forward(self, x: Tensor) -> Tensor:
         mem1, mem2 = self.lif1.reset_mem(), self.lif2.reset_mem()
         record = []
-        for step in range(x.shape[1]):
-            spk1, mem1 = self.lif1(self.fc1(x[:, step]), mem1)
-            spk2, mem2 = self.lif2(self.fc2(spk1), mem2)
-            record.append(self.fc3(spk2))
+        for frame in x.unbind(1):
+            scores, mem1, mem2 = self.step(frame, mem1, mem2)
+            record.append(scores)
         return torch.stack(record).mean(0)
 
 
@@ -108,13 +130,17 @@ class Activity(nn.Module):
         self.fc = nn.Linear(64 * 32, 6)
         self.lif1, self.lif2, self.lif3 = (snn.Leaky(beta=0.9) for _ in range(3))
 
+    def step(self, x: Tensor, mem1: Tensor, mem2: Tensor, mem3: Tensor) -> Any:
+        spk1, mem1 = self.lif1(self.conv1(x), mem1)
+        spk2, mem2 = self.lif2(self.conv2(self.pool(spk1)), mem2)
+        spk3, mem3 = self.lif3(self.fc(self.pool(spk2).flatten(1)), mem3)
+        return spk3, mem1, mem2, mem3
+
     def forward(self, x: Tensor) -> Tensor:
         mem1, mem2, mem3 = self.lif1.reset_mem(), self.lif2.reset_mem(), self.lif3.reset_mem()
         record = []
         for _ in range(8):
-            spk1, mem1 = self.lif1(self.conv1(x), mem1)
-            spk2, mem2 = self.lif2(self.conv2(self.pool(spk1)), mem2)
-            spk3, mem3 = self.lif3(self.fc(self.pool(spk2).flatten(1)), mem3)
+            spk3, mem1, mem2, mem3 = self.step(x, mem1, mem2, mem3)
             record.append(spk3)
         return torch.stack(record).sum(0)
 
@@ -155,13 +181,17 @@ class NormInEachStep(nn.Module):
         self.fc = nn.Linear(32 * 8 * 8, 11)
         self.lif1, self.lif2, self.lif3 = (snn.Leaky(beta=0.5) for _ in range(3))
 
+    def step(self, frame: Tensor, mem1: Tensor, mem2: Tensor, mem3: Tensor) -> Any:
+        spk1, mem1 = self.lif1(self.bn1(self.conv1(frame)), mem1)
+        spk2, mem2 = self.lif2(self.bn2(self.conv2(self.pool(spk1))), mem2)
+        spk3, mem3 = self.lif3(self.fc(self.drop(self.pool(spk2).flatten(1))), mem3)
+        return spk3, mem1, mem2, mem3
+
     def forward(self, x: Tensor) -> Tensor:
         mem1, mem2, mem3 = self.lif1.reset_mem(), self.lif2.reset_mem(), self.lif3.reset_mem()
         record = []
         for step in range(x.shape[1]):
-            spk1, mem1 = self.lif1(self.bn1(self.conv1(x[:, step])), mem1)
-            spk2, mem2 = self.lif2(self.bn2(self.conv2(self.pool(spk1))), mem2)
-            spk3, mem3 = self.lif3(self.fc(self.drop(self.pool(spk2).flatten(1))), mem3)
+            spk3, mem1, mem2, mem3 = self.step(x[:, step], mem1, mem2, mem3)
             record.append(spk3)
         return torch.stack(record).sum(0)
 

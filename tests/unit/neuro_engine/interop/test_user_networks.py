@@ -2,11 +2,15 @@
 
 import copy
 import functools
+import sys
+import warnings
+from unittest.mock import patch
 
 import pytest
 import torch
 import torch.nn.functional as F
 from support.common import need
+from support.places import PEERS
 from support.user_networks import NETWORKS
 from support.user_networks.network import reset_neurons
 
@@ -14,6 +18,8 @@ from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.interop.adapted_module import OwnForwardNetwork
 from neuro_engine.interop.adapter import adapt_module
+from neuro_engine.interop.module_copy import copy_module
+from neuro_engine.interop.module_layout import are_mostly_equal
 
 pytestmark = pytest.mark.slow
 CONVERTED = [name for name, network in NETWORKS.items() if network.converts]
@@ -27,7 +33,9 @@ GAIN = 4.0
 @functools.cache
 def convert(name):
     """The module, a batch, and the adapted module. Nobody may change them."""
-    need(NETWORKS[name].library, "interop")
+    with patch.object(sys, "path", [*sys.path, str(PEERS)]), warnings.catch_warnings():
+        warnings.simplefilter("ignore", DeprecationWarning)  # of the libraries
+        need(NETWORKS[name].library, "interop")
     torch.manual_seed(0)
     module, (inputs, targets) = NETWORKS[name].build(), NETWORKS[name].draw(EXAMPLES, MAX_STEPS)
     for weight in (parameter for parameter in module.parameters() if parameter.dim() > 1):
@@ -68,7 +76,7 @@ def compare_three_steps(name, seed):
     module, _, _, adapted = convert(name)
     torch.manual_seed(seed)
     inputs, targets = NETWORKS[name].draw(EXAMPLES, MAX_STEPS)
-    probe, theirs = (switch_off_dropout(copy.deepcopy(module)) for _ in range(2))
+    probe, theirs = (switch_off_dropout(copy_module(module)) for _ in range(2))
     compute_gradients(probe, inputs, targets)
     lr = LARGEST_CHANGE / max(float(x.grad.abs().max()) for x in probe.parameters() if x.grad is not None)
     network = switch_off_dropout(adapted.build_network())
@@ -83,6 +91,8 @@ def compare_three_steps(name, seed):
     for key in (*dict(module.named_parameters()), *(key for key in before if "running_" in key)):
         change, rounding = (expected[key] - before[key]).norm(), 1e-6 * before[key].norm()
         assert change > 10 * rounding or before[key].dim() < 2, f"{key} hardly trains"
+        if torch.equal(ours[key], before[key]) and change < 1e-3 * LARGEST_CHANGE:
+            continue  # a bias before a batch norm has no gradient, except for torch's rounding
         if not (error := (ours[key] - expected[key]).norm()) <= 1e-3 * change + rounding:
             errors[key] = float(error / change)
     return errors
@@ -108,7 +118,8 @@ def test_the_modelled_energy_is_that_of_the_meter(name):
 @pytest.mark.parametrize("name", CONVERTED)
 @torch.no_grad()
 def test_the_predictions_are_those_of_the_module(name, examples):
+    """Rounding may flip a spike of an example, also in torch."""
     module, inputs, _, adapted = convert(name)
-    theirs, inputs = copy.deepcopy(module).eval(), inputs[:examples]
-    scores = adapted.build_network().eval()(adapted.arrange(inputs))
-    torch.testing.assert_close(scores, theirs(inputs), atol=1e-4, rtol=1e-4)
+    network = adapted.build_network().eval()
+    scores = torch.cat([network(adapted.arrange(batch)) for batch in inputs.split(examples)])
+    assert are_mostly_equal(scores, copy.deepcopy(module).eval()(inputs))

@@ -308,7 +308,7 @@ def norse_cells():
     norse = import_peer("norse.torch")
     cell = norse.LIFCell(norse.LIFParameters(v_th=torch.tensor(0.1)))
     net = norse.SequentialState(nn.Linear(FEATURES, HIDDEN), cell, nn.Linear(HIDDEN, CLASSES), norse.LICell())
-    return Case(net, lambda x: run_steps(net, x), options={"layout": "step"})
+    return Case(net, lambda x: run_steps(net, x), options={"layout": "step"}, converted=True)
 
 
 @case
@@ -316,7 +316,7 @@ def norse_sequences():
     norse = import_peer("norse.torch")
     layer = norse.LIFRecurrent(FEATURES, HIDDEN, norse.LIFParameters(v_th=torch.tensor(0.1)))
     net = norse.SequentialState(layer, nn.Linear(HIDDEN, CLASSES))
-    return Case(net, lambda x: net(x.transpose(0, 1))[0].mean(0), options={"layout": "time-first"})
+    return Case(net, lambda x: net(x.transpose(0, 1))[0].mean(0), options={"layout": "time-first"}, converted=True)
 
 
 @case
@@ -330,7 +330,7 @@ def sinabs_after_a_run():
         sinabs.reset_states(net)
         return net(x).mean(1)
 
-    return Case(net, forward, options={"layout": "batch-first"})
+    return Case(net, forward, options={"layout": "batch-first"}, note="was not converted")
 
 
 @case
@@ -365,7 +365,7 @@ def constants_and_a_membrane_in_buffers():
             return (self.v + self.mask).softmax(1)
 
     net = Loop(after=Neurons())
-    return Case(net, lambda x: net.after.reset_state() or net(x))
+    return Case(net, lambda x: net.after.reset_state() or net(x), note="was not converted")
 
 
 @case
@@ -374,7 +374,7 @@ def reset_that_draws_new_weights():
         def reset(self):
             self.reset_parameters()
 
-    return Case(Loop(after=Layer(HIDDEN, HIDDEN)))
+    return Case(Loop(after=Layer(HIDDEN, HIDDEN)), note="was not converted")
 
 
 @case
@@ -385,7 +385,10 @@ def frozen_teacher_that_follows():
                 self.after.weight.data.lerp_(self.before.weight, 0.5)
             return super().forward(x)
 
-    return Case(Teacher(before=nn.Linear(HIDDEN, HIDDEN), after=nn.Linear(HIDDEN, HIDDEN).requires_grad_(False)))
+    return Case(
+        Teacher(before=nn.Linear(HIDDEN, HIDDEN), after=nn.Linear(HIDDEN, HIDDEN).requires_grad_(False)),
+        note="was not converted",
+    )
 
 
 @case
@@ -403,7 +406,7 @@ def mask_that_changes_every_third_step():
                     self.mask = (torch.arange(HIDDEN) > 3).float()
             return x * self.mask
 
-    return Case(Loop(after=Pruning()))
+    return Case(Loop(after=Pruning()), note="was not converted")
 
 
 @case
@@ -426,7 +429,7 @@ def lambdas_and_hooks_that_name_the_module():
     del net.before
     net.norm, net.before = nn.LayerNorm(HIDDEN), lambda x: 2 * net.norm(x)
     net.out.register_forward_pre_hook(lambda _layer, inputs: setattr(net, "rate", inputs[0].mean()))
-    return Case(net, loss=lambda scores, targets: F.cross_entropy(scores, targets) + 5 * net.rate)
+    return Case(net, loss=lambda scores, targets: F.cross_entropy(scores, targets) + 5 * net.rate, note="has a hook")
 
 
 def with_own_rate(net, **expected):
@@ -441,7 +444,7 @@ def with_own_rate(net, **expected):
 
 @case
 def attributes_of_parameters():
-    return with_own_rate(Loop())
+    return with_own_rate(Loop(), note="cannot convert the surrogate")
 
 
 @case
@@ -467,7 +470,9 @@ def a_second_head_that_the_loss_ignores():
 @case
 def features_before_the_scores():
     net = TwoHeads(lambda features, scores: (features, scores))
-    return Case(net, forward=lambda x: net(x)[1], options={"output": lambda outputs: outputs[-1]})
+    return Case(
+        net, forward=lambda x: net(x)[1], options={"output": lambda outputs: outputs[-1]}, note="was not converted"
+    )
 
 
 @case

@@ -145,7 +145,7 @@ def test_module_steps_replaces_a_wrong_guess(declared, steps) -> None:
 
 
 def test_wrong_or_needless_module_steps_are_named() -> None:
-    assert "do not fit module_steps=3" in str(prepare(build_batch_first(), module_steps=3).notes)
+    assert "do not fit module_steps=3" in str(prepare(build_batch_first(), module_steps=3, own_forward=True).notes)
     assert "has no effect" in str(prepare(build_batch_first()[1:], layout="time-first", module_steps=6).notes)
     for value in (-1, 2.0, True):
         with pytest.raises(ConfigError, match=f"module_steps: .* got {value}"):

@@ -14,7 +14,12 @@ from workloads import registry
 from workloads.prediction import model_file
 
 pytestmark = pytest.mark.slow
-NETWORK = NETWORKS["learned_beta"]
+
+
+@pytest.fixture(scope="module", params=["learned_beta", "by_hand"])
+def network(request):
+    need(NETWORKS[request.param].library, "interop")
+    return NETWORKS[request.param]
 
 
 def remove_settings(folder):
@@ -28,12 +33,11 @@ def remove_settings(folder):
 
 
 @pytest.fixture(scope="module")
-def stored(tmp_path_factory):
+def stored(network, tmp_path_factory):
     """Today's workload, a whole run of version 0.9, and some inputs. The run `cut` beside it lacks its last round."""
-    need("snntorch", "interop")
     out = tmp_path_factory.mktemp("runs")
     torch.manual_seed(0)
-    module, (inputs, targets) = NETWORK.build(), NETWORK.draw(24, max_steps=5)
+    module, (inputs, targets) = network.build(), network.draw(24, max_steps=5)
     data = [TensorDataset(inputs[:12], targets[:12])], TensorDataset(inputs[12:], targets[12:])
     earlier = neurofed.define_workload(module, *data, rounds=3, own_forward=True)
     whole = neurofed.run(earlier, out=out, run_id="whole", progress=False)
@@ -52,9 +56,9 @@ def test_a_run_resumes_to_the_same_weights(stored):
 
 
 @torch.no_grad()
-def test_its_model_has_the_outputs_of_the_module(stored):
+def test_its_model_has_the_outputs_of_the_module(network, stored):
     _, whole, inputs = stored
-    assert torch.equal(whole.model()(inputs), whole.load_into(NETWORK.build())(inputs))
+    assert torch.equal(whole.model()(inputs), whole.load_into(network.build())(inputs))
 
 
 def test_a_new_run_starts_from_its_model(stored):
