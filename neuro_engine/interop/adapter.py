@@ -26,6 +26,7 @@ from neuro_engine.interop.module_copy import OriginalModule, copy_module, find_r
 from neuro_engine.interop.module_layout import AmbiguousLayoutError, DrawBatch, choose_probe_size, find_layout
 from neuro_engine.interop.neuron_recorder import ThresholdWatch
 from neuro_engine.interop.output_axes import find_output_axes
+from neuro_engine.interop.refusals import explain_refusal
 from neuro_engine.layer_names import OWN_PREFIX
 from neuro_engine.layers import EngineLayer, SpikingLayer
 from neuro_engine.network import SpikingNetwork
@@ -80,7 +81,7 @@ def adapt_module(
         with ThresholdWatch() as watch:
             call, states = _run_first_batch(call, probe)
         if call.last_outputs is not None:
-            keep_forward = "output= chooses several tensors"
+            keep_forward = "output= chooses several tensors; choose one"
         adapted = _choose_network(
             call, probe, states, keep_forward, fires=watch.has_seen, check_training=check_training
         )
@@ -167,19 +168,19 @@ def _choose_network(
     module, note = call.module, ""
     parts = list(module.modules())
     if not (isinstance(probe, Tensor) and probe.is_floating_point()):
-        keep_forward = keep_forward or "its input is not one tensor of floating-point numbers"
+        keep_forward = keep_forward or "its input is not one tensor of floating-point numbers; join the inputs to one"
     if type(module) is SpikingNetwork and not (keep_forward or call.output) and all(map(_is_ours, parts)):
         with torch.no_grad():
             if module.eval()(arrange_batch(probe, call.layout)).dim() == 2:
                 return AdaptedModule(module, call, dict, call.layout)
     if (fires or any(map(is_library_neuron, parts))) and not any(isinstance(part, EngineLayer) for part in parts):
         if check_training and (hooked := find_lost_hook(module)):
-            keep_forward = f"{hooked} has a hook"
+            keep_forward = explain_refusal(ValueError(f"{hooked} has a hook; remove it"), call, probe)
         if not keep_forward and isinstance(probe, Tensor):
             try:
                 return convert_module(copy_module(call), probe, check_training=check_training)
             except Exception as error:  # the recorded run executes the user's code
-                keep_forward = str(error)
+                keep_forward = explain_refusal(error, call, probe)
         note = f"{type(module).__name__} was not converted, and trains with its own forward method: {keep_forward}"
     for part in parts:
         if isinstance(part, EngineLayer):

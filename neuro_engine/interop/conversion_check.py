@@ -80,7 +80,7 @@ class ConversionCheck:
         module = self._call.train().module
         for name, part in module.named_modules():
             if not part.training and "Dropout" in type(part).__name__:
-                raise ValueError(f"it keeps {name} in evaluation mode")
+                raise ValueError(f"{name} stays in evaluation mode; remove this dropout, or let it train")
         before = {name: x.clone() for name, x in module.state_dict().items()}
         counters = _list_counters(module)
         direction, masks, our_masks = torch.randn_like(self._expected), _SkipDropout(), self._skip_dropout()
@@ -92,7 +92,10 @@ class ConversionCheck:
         if changed := sorted(name for name, count in _list_counters(module).items() if counters.get(name) != count):
             raise ValueError(f"it counts its calls in {changed[0]}, so later ones may differ: remove this counter")
         if masks.drawn != sum(our_masks):
-            raise ValueError("the converted network would keep each dropout mask for all time steps")
+            raise ValueError(
+                "the converted network would draw other dropout masks; apply each dropout once in each time step, to a "
+                "tensor that the output depends on"
+            )
         largest = max(float(x.grad.abs().max()) for x in module.parameters() if x.grad is not None)
         with torch.no_grad():
             for parameter in (*module.parameters(), *self._network.parameters()):
@@ -105,7 +108,7 @@ class ConversionCheck:
             if theirs.is_floating_point() and theirs.shape == before[name].shape == ours[name].shape  # else a state
         }
         if wrong := [name for name, error in errors.items() if not error <= 1]:
-            raise ValueError(f"the converted network would train {', '.join(wrong[:3])} differently")
+            raise ValueError(_explain_wrong_step(module, wrong))
 
     def _skip_dropout(self) -> list[int]:
         """Put the network into training mode, except its dropout. The result gets the size of each mask."""
@@ -132,9 +135,21 @@ class _SkipDropout(TorchFunctionMode):
         if func is not nn.functional.dropout:
             return func(*args, **(kwargs or {}))
         if kwargs["p"] and not kwargs["training"]:
-            raise ValueError("it has a dropout with training=False")
+            raise ValueError("it has a dropout with training=False; pass training=self.training, or remove it")
         self.drawn += args[0].numel() if kwargs["p"] else 0
         return args[0]
+
+
+def _explain_wrong_step(module: nn.Module, wrong: list[str]) -> str:
+    """It names the layer of the last wrong tensor, because a wrong gradient reaches all layers before its cause."""
+    for name, part in module.named_modules():
+        if not part.training and any(key.startswith(f"{name}.running_") for key in wrong):
+            return f"{name} stays in evaluation mode; let it train, or fold it into the layer before it"
+    name = wrong[-1].rpartition(".")[0] or wrong[-1]
+    advice = "use no torch.no_grad() or own backward method here or later, and freeze with requires_grad_(False)"
+    if all(".running_" in key for key in wrong):
+        advice = "call this batch norm once in each time step, or once before the input is repeated"
+    return f"{name}: the converted network would train {', '.join(wrong[-3:])} differently; {advice}"
 
 
 def _count_mask(dropout: nn.Module, x: Tensor) -> int:

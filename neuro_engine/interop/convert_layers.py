@@ -41,6 +41,7 @@ from neuro_engine.layers import Neurons as NeuronsAlone
 from neuro_engine.layers.step_norm import StepBatchNorm
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
+from neuro_engine.uncounted import is_library_neuron
 
 SYNAPSES = ("Linear", "Conv1d", "Conv2d", "ConvTranspose2d")
 NORMS = ("BatchNorm1d", "BatchNorm2d", "ThresholdDependentBatchNorm1d", "ThresholdDependentBatchNorm2d")
@@ -128,9 +129,21 @@ def convert_stateless(module: Any) -> nn.Module:
     }
     if kind in builders:
         return builders[kind]()
-    raise ValueError(
-        f"cannot convert {module}; supported are Linear, Conv1d, Conv2d, ConvTranspose2d, MaxPool2d, AvgPool2d, "
-        f"AdaptiveAvgPool2d(1), Flatten, {', '.join(sorted(builders)[1:])} and the known neurons"
+    raise ValueError(f"cannot convert {type(module).__name__}({module.extra_repr()}); {_suggest_layers(module)}")
+
+
+def _suggest_layers(module: nn.Module) -> str:
+    """What to write in place of a layer that cannot be converted."""
+    kind = type(module).__name__
+    if is_library_neuron(module):
+        return "use Leaky, Synaptic or RLeaky of snnTorch, or IFNode, LIFNode or ParametricLIFNode of SpikingJelly"
+    if "Norm" in kind:
+        return "use BatchNorm1d or BatchNorm2d"
+    if "Dropout" in kind:
+        return "use Dropout"
+    return (
+        "supported are Linear, Conv1d, Conv2d, ConvTranspose2d, MaxPool2d, AvgPool2d, AdaptiveAvgPool2d(1), Flatten, "
+        "Unflatten, batch norms, Dropout, SynapseFilter, VotingLayer and the known neurons"
     )
 
 

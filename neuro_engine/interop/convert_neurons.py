@@ -172,8 +172,8 @@ def _convert_snntorch_surrogate(spike_grad: Any) -> Surrogate:
         return straight_through()
     if build is None or len(parameters) != 1 or not getattr(spike_grad, "__module__", "").startswith("snntorch."):
         raise ValueError(
-            f"cannot convert the surrogate {family}; use atan, fast_sigmoid or sigmoid, or pass surrogate=... to "
-            "replace it"
+            f"cannot convert the surrogate {family}; use atan, fast_sigmoid or sigmoid, or pass surrogate= to "
+            "from_snntorch"
         )
     return build(*map(float, parameters.values()))
 
@@ -197,7 +197,8 @@ def _convert_integrator(module: Any, surrogate: Surrogate | None) -> ConvertedNe
         membranes = torch.stack([probe.single_step_forward(frame).clone() for frame in current])
         if not torch.allclose(membranes, integrate(current, neuron), atol=1e-5):
             raise ValueError(
-                f"cannot convert {type(module).__name__}: its output is not the membrane of a leaky integrator"
+                f"cannot convert {type(module).__name__}: its output is not the membrane of a leaky integrator; "
+                "use the class of this name that SpikingJelly has"
             )
     return ConvertedNeurons(replace(neuron, reset="none"), atan(), fires=False)
 
@@ -250,7 +251,7 @@ def _convert_recurrent_container(module: Any, surrogate: Surrogate | None) -> Co
     neurons = convert_spikingjelly_neurons(module.sub_module, surrogate)
     if neurons is None or neurons.recurrent is not None or neurons.layer is not None or not neurons.fires:
         raise ValueError(
-            f"cannot convert a LinearRecurrentContainer around {module.sub_module}; it must contain neurons"
+            f"cannot convert a LinearRecurrentContainer around {type(module.sub_module).__name__}; put neurons in it"
         )
     size = module.rc.out_features
     return replace(
@@ -283,7 +284,7 @@ def _convert_spikingjelly_surrogate(function: Any) -> Surrogate:
     if kind not in builders or not function.spiking or (kind == "SoftSign" and function.alpha != 2.0):
         raise ValueError(
             f"cannot convert the surrogate {function!r}; use a spiking one of {sorted(builders)} (SoftSign only with "
-            "alpha=2), or pass surrogate=... to replace it"
+            "alpha=2), or pass surrogate= to from_spikingjelly"
         )
     return builders[kind](float(getattr(function, "alpha", 1.0)))
 

@@ -38,7 +38,7 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
     with record_links() as links:
         network, steps = _build_network(call, probe, exact=check_training)
     if not (any(map(is_library_neuron, module.modules())) or any(map(_fires, network.modules()))):
-        raise ValueError("its output depends on no spikes")
+        raise ValueError("its output depends on no spikes; return what the neurons feed, or choose it with output=")
     _match_parameters(network, module, links)
     restore = partial(_restore_state, network, module, links)
     adopt = partial(_import_state, call, probe, exact=check_training)
@@ -51,7 +51,10 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
             if check_training:
                 check.require_same_step()
             return adapted
-    raise ValueError("the converted network gives other outputs")
+    raise ValueError(
+        "the converted network gives other outputs; start all neurons at zero in each call, and compute the same in "
+        "each time step, in training and in evaluation"
+    )
 
 
 def find_lost_hook(module: nn.Module) -> str | None:
@@ -127,9 +130,11 @@ def _match_parameters(network: SpikingNetwork, module: nn.Module, links: WeightL
                 continue
             owner = owners.get(source.untyped_storage().data_ptr())
             if owner is None or users.setdefault(source.data_ptr(), parameter) is not parameter:
-                raise ValueError(f"{layer_name}: its {name} is computed, or shared with another layer")
+                raise ValueError(
+                    f"{layer_name}: its {name} is computed, or shared with another layer; give it its own parameter"
+                )
             if not parameter.isfinite().all():
-                raise ValueError(f"{layer_name}: its {name} is infinite, as for a beta of 0 or 1")
+                raise ValueError(f"{layer_name}: its {name} is infinite; start with finite values")
             parameter.requires_grad_(owner.requires_grad)
             for hook in _list_autapse_hooks(owner).values():
                 parameter.register_hook(hook)

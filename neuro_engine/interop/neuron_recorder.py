@@ -20,7 +20,8 @@ from torch.overrides import TorchFunctionMode
 from neuro_engine.interop.formulas import TRIALS, HandWrittenNeurons, Term, list_terms
 from neuro_engine.interop.neuron_fit import fit_last_output
 from neuro_engine.interop.recorded_graph import TensorOrigin, TimeLayout
-from neuro_engine.interop.recorder import Recorder, name_function, source_line
+from neuro_engine.interop.recorder import Recorder, name_function
+from neuro_engine.interop.refusals import source_line
 
 _CASTS = ("double", "float", "to", "type", "type_as")
 _THRESHOLDS = ("gt", "ge", "lt", "le", "greater", "greater_equal", "heaviside")

@@ -126,7 +126,9 @@ class RecordedGraph:
             ValueError: if it cannot be converted.
         """
         if id(x) not in self._values:
-            raise ValueError("a tensor that no layer computed, such as noise or a function of parameters")
+            raise ValueError(
+                "a tensor that no layer computed, such as noise or a function of parameters: use a parameter as it is"
+            )
         value = self._lookup(x)
         if isinstance(value, str):
             raise ValueError(value)
@@ -134,7 +136,11 @@ class RecordedGraph:
 
     def _lookup(self, x: Tensor) -> TensorOrigin | str:
         _, value, version = self._values[id(x)]
-        return value if x._version == version else "cannot convert a tensor that was changed in place through a view"
+        return (
+            value
+            if x._version == version
+            else "cannot convert a tensor that was changed in place through a view; compute a new tensor instead"
+        )
 
     def parameter_name(self, x: Any) -> str:
         """The name of the parameter or buffer that a tensor is, or is a view of; "" for anything else."""
@@ -173,7 +179,9 @@ class RecordedGraph:
             ValueError: if the time steps are behind an axis of the features.
         """
         if value.time is TimeLayout.MOVED and value.axis > 1:
-            raise ValueError(f"expected the time steps on the first axis, got them on axis {value.axis}")
+            raise ValueError(
+                f"expected the time steps on the first axis, got them on axis {value.axis}: move them there"
+            )
         if value.time in (TimeLayout.SUM, TimeLayout.MEAN):
             return self.reduce_time(value, "sum" if value.time is TimeLayout.SUM else "mean")
         return value
@@ -190,7 +198,9 @@ class RecordedGraph:
             ValueError: if it is the axis of time or batch.
         """
         if dim % dims < value.leading:
-            raise ValueError("only feature axes are supported, not the axis of time or batch")
+            raise ValueError(
+                "only feature axes are supported, not the axis of time or batch: use an axis of the features"
+            )
         if value.time is TimeLayout.WHOLE:
             for start in self._inputs(value):
                 self._first_axes[start] = min(dim % dims, self._first_axes.get(start, dims))

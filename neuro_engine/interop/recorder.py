@@ -6,12 +6,10 @@ A loop over time runs the same layers again and again: here they are recorded on
 
 from __future__ import annotations
 
-import linecache
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import torch
@@ -20,6 +18,7 @@ from torch.overrides import TorchFunctionMode
 
 from neuro_engine.interop.convert_layers import NORMS, SYNAPSES, convert_stateless
 from neuro_engine.interop.recorded_graph import RecordedGraph, TensorOrigin, TimeLayout
+from neuro_engine.interop.refusals import source_line, suggest_operations
 from neuro_engine.interop.torch_functions import RULES, record_layer
 from neuro_engine.layer_names import prefix_errors
 
@@ -124,7 +123,7 @@ class Recorder(RecordedGraph, TorchFunctionMode):
             try:
                 content = RULES[name](self, result, *args, **kwargs)
             except (KeyError, TypeError, ValueError) as error:
-                reason = f" ({error})" if isinstance(error, ValueError) else ""
+                reason = f" ({error})" if isinstance(error, ValueError) else f"; {suggest_operations(name, error)}"
                 content = f"cannot convert the operation {name!r}{source_line()}{reason}"
                 if str(error).startswith("cannot convert"):  # an operand could not: that is the cause
                     content = str(error)
@@ -284,13 +283,3 @@ def _data_dependence_error(function: str) -> ValueError:
 
 def _is_zero(x: Tensor) -> bool:
     return not torch.count_nonzero(x)
-
-
-def source_line() -> str:
-    """The line of the network's source that is running, for a message."""
-    frame = sys._getframe(1)
-    interop_folder = str(Path(__file__).parent)
-    while frame.f_back and frame.f_code.co_filename.startswith((interop_folder, str(Path(torch.__file__).parent))):
-        frame = frame.f_back
-    code = linecache.getline(frame.f_code.co_filename, frame.f_lineno).strip()
-    return f" in line {frame.f_lineno} of {Path(frame.f_code.co_filename).name}{f': {code}' if code else ''}"

@@ -33,7 +33,7 @@ def record_layer(run: RecordedGraph, name: str, part: Any, x: Tensor) -> TensorO
         "Dropout",
         "Identity",
     ):  # others take time for channels
-        raise ValueError(f"expected the time steps on the first axis, got them on axis {value.axis}")
+        raise ValueError(f"expected the time steps on the first axis, got them on axis {value.axis}: move them there")
     if value.time is TimeLayout.WHOLE and kind in _AXES and x.dim() > _AXES[kind]:
         run.axis(value, -_AXES[kind], x.dim())
     if kind == "AdaptiveAvgPool2d":
@@ -57,14 +57,16 @@ def _plain_pool(size: Any, x: Tensor) -> nn.Module:
         return GlobalAvgPool2d(keepdim=True)
     rows, columns = (side / (side if out is None else out) for side, out in zip(x.shape[-2:], wanted, strict=True))
     if rows != columns or rows % 1:
-        raise ValueError(f"expected maps whose sides are a multiple of {wanted}, got {tuple(x.shape[-2:])}")
+        raise ValueError(
+            f"expected maps whose sides are a multiple of {wanted}, got {tuple(x.shape[-2:])}: use AvgPool2d"
+        )
     return nn.AvgPool2d(int(rows)) if rows > 1 else nn.Identity()
 
 
 def _record_copy(run: RecordedGraph, result: Tensor, x: Tensor, *args: Any, **keywords: Any) -> TensorOrigin | None:
     """A copy, or another type or device."""
     if x.is_floating_point() and not result.is_floating_point():
-        raise ValueError(f"expected a floating-point type, got {result.dtype}")
+        raise ValueError(f"expected a floating-point type, got {result.dtype}: remove the cast")
     return run.value(x) if run.knows(x) else None
 
 
@@ -114,7 +116,7 @@ def _pool1d_rule(method: str) -> Rule:
             )
         )
         if padding or dilation != 1 or result.shape[-1] != (x.shape[-1] - size) // step + 1:
-            raise ValueError("pools with padding, dilation or ceil_mode are not supported")
+            raise ValueError("pools with padding, dilation or ceil_mode are not supported: remove this argument")
         windows = run.operation(run.value(x), "unfold", run.axis(run.value(x), -1, x.dim()), size, step)
         return run.operation(windows, method, -1)
 
@@ -157,13 +159,15 @@ def _record_join(
         values = [run.resolve_time(value) for value in values]
     times = {(v.time, v.steps): v for v in values if v.time not in (TimeLayout.WHOLE, TimeLayout.CONSTANT)}
     if len(times) > 1:
-        raise ValueError("its operands are of different time steps; recurrent connections cannot be converted")
+        raise ValueError(
+            "its operands are of different time steps: for recurrence, use RLeaky or LinearRecurrentContainer"
+        )
     dims, like = max(x.dim() for x in tensors), next(iter(times.values()), TensorOrigin("", TimeLayout.WHOLE))
     for value, x in zip(values, tensors, strict=True):
         if value.time is TimeLayout.WHOLE and like.leading == 2 and x.dim() == dims:
             run.note_time_axis(value, like.axis)
         elif value.time is not TimeLayout.CONSTANT and x.dim() - value.leading != dims - like.leading:
-            raise ValueError("expected operands with the same number of axes")
+            raise ValueError("expected operands with the same number of axes: add the missing ones with unsqueeze")
     name = part if isinstance(part, str) else type(part).__name__.lower()
     return replace(like, node=run.node(name, part, tuple(value.node for value in values)))
 
@@ -222,7 +226,7 @@ def _record_matmul(run: RecordedGraph, result: Tensor, a: Tensor, b: Tensor) -> 
     if not run.knows(b):
         return _record_linear(run, result, a, b.transpose(0, -1))
     if a.shape[:-2] != b.shape[:-2]:
-        raise ValueError("expected the same number of matrices in both operands")
+        raise ValueError("expected the same number of matrices in both operands: expand the smaller one")
     run.axis(run.value(a), -2, a.dim())
     return _record_join(run, MatMul(), [run.value(a), run.value(b)], (a, b))
 

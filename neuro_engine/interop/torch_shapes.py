@@ -22,10 +22,10 @@ def _record_stack(run: RecordedGraph, result: Tensor, tensors: Sequence[Tensor],
         run.value(x)
     values = [run.value(x) for x in tensors]
     if len({value.node for value in values}) > 1:
-        raise ValueError("only the time steps of one layer can be stacked")
+        raise ValueError("only the time steps of one layer can be stacked: join layers with torch.cat")
     steps = [value.steps if value.time is TimeLayout.STEP else None for value in values]
     if steps != list(range(len(values))) and any(value.time is not TimeLayout.WHOLE for value in values):
-        raise ValueError("the time steps must be complete and in order")
+        raise ValueError("the time steps must be complete and in order: stack all of them")
     return _sequence_value(values[0].node, len(values), dim % result.dim())
 
 
@@ -77,7 +77,7 @@ def _record_reshape(run: RecordedGraph, result: Tensor, x: Tensor, *args: Any, *
     elif before.time is TimeLayout.FOLDED and new[:2] == _unfold(before, old[0]):
         value = _sequence_value(before.node, before.steps, before.axis)
     elif new[:lead] != old[:lead]:
-        raise ValueError("it mixes the axis of the batch with others")
+        raise ValueError("it mixes the axis of the batch with others: keep that axis, as flatten(1) does")
     features = new[value.leading :]
     if features == old[lead:]:
         return value
@@ -106,7 +106,7 @@ def _record_assignment(run: RecordedGraph, result: None, record: Tensor, index: 
     (axis, step), value = positions[0], run.value(x)
     before = run.value(record) if step else _sequence_value(value.node, 0, axis)
     if (before, value) != (_sequence_value(value.node, step, axis), TensorOrigin(value.node, TimeLayout.STEP, step)):
-        raise ValueError("the time steps must be complete and in order")
+        raise ValueError("the time steps must be complete and in order: write all of them")
     run.steps = max(run.steps, record.shape[axis])
     return _sequence_value(value.node, step + 1, axis)
 
@@ -140,7 +140,7 @@ def _record_index(run: RecordedGraph, result: Tensor, x: Tensor, index: Any) -> 
         elif isinstance(i, int):
             value = run.operation(value, "select", run.axis(value, axis - dropped_axes, x.dim() - dropped_axes), i)
         elif i is None or i.step not in (None, 1):
-            raise ValueError("slices with a step, and new axes, are not supported")
+            raise ValueError("slices with a step, and new axes, are not supported: use a pool, or unsqueeze")
         elif len(part := range(size)[i]) < size:
             value = run.operation(
                 value, "narrow", run.axis(value, axis - dropped_axes, x.dim() - dropped_axes), part.start, len(part)

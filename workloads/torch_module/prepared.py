@@ -184,9 +184,9 @@ def prepare_module(
 def _explain_own_forward(workload: ModuleDefinition, settings: ModuleSettings) -> str:
     """Why the module is not converted, as far as the arguments show it; empty if it may be."""
     if workload.own_loop:
-        return f"{workload.own_loop}= calls it"
+        return f"{workload.own_loop}= calls it; for the kernels, pass loss= and optimizer= instead"
     if workload.local:
-        return "local= names its layers"
+        return "local= names its layers; for the kernels, remove this argument"
     return "the setting own_forward is true, or is that of the initial model" if settings.own_forward else ""
 
 
@@ -241,22 +241,22 @@ def _find_need_of_module(prepared: PreparedModule) -> str:
             with adapted.call.original.hide():
                 prepared.compute_loss(network, scores, batch.targets)
         except AttributeError:
-            return "loss= uses the module"
+            return "loss= uses the module; compute the loss from only the outputs and the targets"
         except Exception:  # the trial step reports it
             return ""
     if workload.optimizer is not None:
         if isinstance(network, ScoreNetwork) and any(map(vars, adapted.call.module.parameters())):
-            return "optimizer= may read the attributes of its parameters"
+            return "optimizer= may read the attributes of its parameters; remove these, or pass 'adam' or 'sgd'"
         trained = [x for x in network.parameters() if x.requires_grad]
         try:
             with adapted.call.original.hide():
                 optimizer = prepared.call_optimizer(network)
         except Exception:  # it names the module, or counts on the order of its parameters
-            return "optimizer= uses the module's parameters"
+            return "optimizer= uses the module's parameters; use only the list of parameters that the function gets"
         groups = [[id(x) for x in group["params"]] for group in optimizer.param_groups]
         is_plain = type(optimizer) in (getattr(torch.optim, name) for name in _ELEMENTWISE_OPTIMIZERS)
         if isinstance(network, ScoreNetwork) and not (is_plain and groups == [[id(x) for x in trained]]):
-            return "optimizer= may treat its parameters differently"
+            return "optimizer= may treat its parameters differently; use one group in an optimizer such as AdamW"
     return ""
 
 
