@@ -127,7 +127,8 @@ def _gains_by_parts(chain: layers.Chain, x: Tensor) -> bool:
     plan = plan_prediction(_read_settings(body), part.shape, is_constant(part))
     if plan is None or weighted[-1].trace is not None:  # each part would count the weights
         return False
-    return sum(layer.weight.numel() for layer in weighted) <= max(_CACHED_WEIGHTS, plan.neuron_updates // 2)
+    weights: int = sum(layer.weight.numel() for layer in weighted)
+    return weights <= max(_CACHED_WEIGHTS, plan.neuron_updates // 2)
 
 
 def _predict_parts(chain: layers.Chain, x: Tensor) -> Tensor | None:

@@ -1,7 +1,7 @@
 """Trains a chain of layers, residual blocks and forks with one kernel call for each direction and one autograd node.
 
 Python's share of each layer would take longer than its kernels. The equations and the counts are those of the layers.
-The last bits differ where those would let torch compute.
+The last bits differ where those would let torch compute, and where a batch norm has the statistics of each step.
 """
 
 from __future__ import annotations
@@ -43,12 +43,16 @@ from neuro_engine.training_plan import (
 )
 
 _POOLS = {layers.MaxPool2d: StageKind.POOL, layers.AvgPool2d: StageKind.MEAN_POOL}
-_RESHAPINGS = {
+_RESHAPINGS: dict[type, StageKind] = {
     layers.Flatten: StageKind.FLATTEN,
     JoinSteps: StageKind.JOIN_STEPS,
     **dict.fromkeys(DROPOUTS, StageKind.DROPOUT),
 }
-_NORMS = {Norm: training.NO_NORM, WeightNorm: training.WEIGHT_NORM, **dict.fromkeys(BATCH_NORMS, training.BATCH_NORM)}
+_NORMS: dict[type, int] = {
+    Norm: training.NO_NORM,
+    WeightNorm: training.WEIGHT_NORM,
+    **dict.fromkeys(BATCH_NORMS, training.BATCH_NORM),
+}
 _BLOCK_LAYERS = (layers.SpikingConv2d, layers.SpikingLinear)
 
 

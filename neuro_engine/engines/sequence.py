@@ -67,7 +67,9 @@ class _SequenceFunction(torch.autograd.Function):
     @staticmethod
     @once_differentiable
     @exclude_from_compile
-    def backward(ctx: Any, grad: Tensor | None, grad_after: Tensor | None, _: None) -> tuple[Tensor | None, ...]:
+    def backward(
+        ctx: Any, grad: Tensor | None, grad_after: Tensor | None, _grad_membranes: None
+    ) -> tuple[Tensor | None, ...]:
         saved, spec = ctx.saved_tensors, ctx.spec
         record, given = SequenceRecord(*saved[:3]), SequenceTensors(*saved[3:])
         wanted = dict(zip(given._fields, ctx.needs_input_grad[3:], strict=True))
