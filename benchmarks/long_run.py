@@ -13,6 +13,8 @@ import json
 import os
 import random
 import statistics
+import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -26,7 +28,7 @@ from google.protobuf import json_format
 from support.datasets import split_folder, write_digits
 from support.results import Row, finish, must, parse_arguments
 from support.testbed import dashboard, probe
-from support.testbed.processes import ChildProcess, Fleet, free_port
+from support.testbed.processes import LEASH, ChildProcess, Fleet, free_port
 
 from neurofed.api.options import run_spec
 from neurofed.events.log import EventLog, summarize_log
@@ -92,10 +94,16 @@ def _write_log(path: Path, beginning: Sequence[Payload], cycle: Sequence[Payload
 
 
 @contextmanager
-def _serve(folder: Path) -> Iterator[tuple[Fleet, str]]:
+def _serve(folder: Path) -> Iterator[tuple[int, str]]:
+    """Run an aggregator in this process's session, so that it has the same priority. Gives its id and its dashboard."""
     page = f"127.0.0.1:{free_port()}"
-    with Fleet(folder, 0, environment={**os.environ, "NEUROFED_HTTP": page}) as fleet:
-        yield fleet, page
+    command = [*LEASH, sys.executable, "-m", "neurofed", "server", "--listen", "127.0.0.1:0", "--http", page]
+    with subprocess.Popen([*command, "--out", folder / "runs"], stderr=subprocess.PIPE) as server:
+        try:
+            next(line for line in server.stderr or () if b"aggregator listening" in line)
+            yield server.pid, page
+        finally:
+            server.kill()
 
 
 def _time_request(page: str, route: str) -> float:
@@ -109,11 +117,14 @@ def _scrape(page: str) -> float:
     return _time_request(page, "/metrics")
 
 
-def _time_scrapes(folder: Path) -> Row:
-    """The run `today` is short and counts as the newest, so the metrics are about it."""
-    with _serve(folder) as (fleet, page), ThreadPoolExecutor(1) as browser:
+def _time_scrapes(folder: Path, whole_log: Path) -> Row:
+    """The run `today` is short and counts as the newest, so the metrics are about it.
+
+    The long run gets its whole log only after the aggregator's start, which would else read it too.
+    """
+    with _serve(folder) as (_, page), ThreadPoolExecutor(1) as browser:
         idle_s = [_scrape(page) for _ in range(_SCRAPES)]
-        (fleet.runs / _RUN / SNAPSHOT_FILE).unlink()
+        whole_log.replace(folder / "runs" / _RUN / EVENTS_FILE)
         opening, busy_s = browser.submit(_time_request, page, f"/api/runs/{_RUN}/snapshot"), []
         while not opening.done():
             busy_s.append(_scrape(page))
@@ -127,21 +138,22 @@ def _time_scrapes(folder: Path) -> Row:
 
 def _measure_aggregator(folder: Path, empty_bytes: int) -> Row:
     """The aggregator starts with the long run paused, and the dashboard shows it."""
-    with _serve(folder) as (fleet, page):
-        row = {"start_cpu_s": probe.cpu_s(fleet.aggregator.pid), "opening_s": _time_request(page, "/metrics")}
+    with _serve(folder) as (pid, page):
+        row = {"start_cpu_s": probe.cpu_s(pid), "opening_s": _time_request(page, "/metrics")}
         with dashboard.keep_open(page, _RUN) as first_sizes:
-            fleet.wait_until(lambda: bool(first_sizes), "the dashboard's first answer")
+            while not first_sizes:
+                time.sleep(_SCRAPE_PAUSE_S)
             row["own_metrics_ms"] = 1000 * statistics.median(_scrape(page) for _ in range(_SCRAPES))
             for route in ("workers", "runs", f"runs/{_RUN}/classes", f"runs/{_RUN}/models"):
                 dashboard.fetch(page, f"/api/{route}")
-            added_bytes = probe.anonymous_bytes(fleet.aggregator.pid) - empty_bytes
+            added_bytes = probe.anonymous_bytes(pid) - empty_bytes
     return {**row, "added_memory_mb": added_bytes / 1e6, "first_answer_mb": first_sizes[0] / 1e6}
 
 
 def _measure_empty_aggregator(folder: Path) -> int:
-    with _serve(folder) as (fleet, page):
+    with _serve(folder) as (pid, page):
         dashboard.fetch(page, "/metrics")
-        return probe.anonymous_bytes(fleet.aggregator.pid)
+        return probe.anonymous_bytes(pid)
 
 
 async def _time_live_updates(folder: Path, cycle: Sequence[Payload], rounds: int) -> float:
@@ -167,18 +179,18 @@ async def _time_live_updates(folder: Path, cycle: Sequence[Payload], rounds: int
 
 def _measure(folder: Path, beginning: list[Payload], cycle: list[Payload], rounds: int, empty_bytes: int) -> Row:
     log, newest = folder / "runs" / _RUN / EVENTS_FILE, folder / "runs" / "today" / EVENTS_FILE
-    _write_log(log, beginning, cycle, rounds)
-    _write_log(newest, beginning, cycle, 3)
-    row = {"rounds": rounds, "log_kb_per_round": log.stat().st_size / rounds / 1000}
-    began_s = time.process_time()
+    whole_log = folder / _RUN / EVENTS_FILE
+    for path, length in ((log, 3), (newest, 3), (whole_log, rounds)):
+        _write_log(path, beginning, cycle, length)
+    row = {"rounds": rounds, "log_kb_per_round": whole_log.stat().st_size / rounds / 1000}
+    row |= _time_scrapes(folder, whole_log)
     snapshot = summarize_log(log)
-    row["reading_cpu_s"], began_s = time.process_time() - began_s, time.process_time()
+    began_s = time.process_time()
     write_report(log.parent, snapshot)
     row |= {
         "report_cpu_s": time.process_time() - began_s,
         "report_page_mb": (log.parent / REPORT_PAGE).stat().st_size / 1e6,
     }
-    row |= _time_scrapes(folder)
     row["snapshot_file_mb"] = log.with_name(SNAPSHOT_FILE).stat().st_size / 1e6
     newest.unlink()
     with EventLog(log) as opened:

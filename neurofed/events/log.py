@@ -10,6 +10,8 @@ import fcntl
 import itertools
 import logging
 import os
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -28,9 +30,11 @@ from neurofed.events.stored_snapshot import SnapshotStore
 from neurofed.storage.files import convert_write_errors, sync_folder
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER
 from neurofed.v1.control_pb2 import RunState
-from neurofed.v1.monitor_pb2 import Event, ModelEvaluated, Snapshot
+from neurofed.v1.monitor_pb2 import Event, ModelEvaluated, Snapshot, StoredSnapshot
 
 _LOG = logging.getLogger(__name__)
+_OWN_PROCESS_BYTES: Final = 1 << 23
+"""Another process reads a log of which more than this is unknown."""
 _PAYLOAD_FIELDS: Final = {
     field.message_type.full_name: field.name
     for field in Event.DESCRIPTOR.oneofs_by_name["payload"].fields
@@ -342,13 +346,24 @@ class EventLog:
             _LOG.exception("a subscriber of %s failed at event %d", self._path.name, event.seq)
 
 
-def _replay(path: Path, store: SnapshotStore) -> tuple[Snapshot, int]:
-    """The snapshot of a log with merged rounds, and the length of its complete lines."""
-    stored = store.load()
-    snapshot, size = stored.snapshot, stored.log_bytes
+def replay_log(path: Path, start: StoredSnapshot) -> tuple[Snapshot, int]:
+    """The snapshot of a log with merged rounds, and the length of its complete lines. `start` is its beginning."""
+    snapshot, size = start.snapshot, start.log_bytes
     for line in read_lines(path, size):
         snapshot = advance(snapshot, _parse_event(line, path))
         size += len(line.text)
+    return snapshot, size
+
+
+def _replay(path: Path, store: SnapshotStore) -> tuple[Snapshot, int]:
+    """Do `replay_log` from the stored snapshot on, and store a newer one."""
+    start = store.load()
+    if path.stat().st_size - start.log_bytes > _OWN_PROCESS_BYTES:
+        command = [sys.executable, "-P", "-m", "neurofed.events.reader_process", str(path)]
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        if not done.returncode:  # else this process meets the same error, and reports it
+            start = StoredSnapshot.FromString(done.stdout)
+    snapshot, size = replay_log(path, start)
     if store.is_due(size):
         store.save(snapshot, size)
     return snapshot, size

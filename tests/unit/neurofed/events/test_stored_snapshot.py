@@ -58,6 +58,18 @@ def test_a_snapshot_that_does_not_fit_is_ignored(log, monkeypatch, fault):
     assert parse.call_count == snapshot.seq == log.read_bytes().count(b"\n")
 
 
+def test_another_process_reads_a_long_log_with_the_same_result(tmp_path, monkeypatch):
+    log = write_log(tmp_path, play_run("r", 5))
+    expected = summarize_log(log)
+    monkeypatch.setattr("neurofed.events.log._OWN_PROCESS_BYTES", 100)
+    with patch.object(json_format, "Parse", wraps=json_format.Parse) as parse:
+        assert summarize_log(log) == expected
+    assert not parse.called
+    log.write_bytes(log.read_bytes() + b"what\n")
+    with pytest.raises(DataError, match=f"line {expected.seq + 1} is not an event"):
+        summarize_log(log)
+
+
 def test_a_damaged_line_after_the_snapshot_has_its_number(log):
     lines = log.read_bytes().count(b"\n")
     log.write_bytes(log.read_bytes() + b"what\n")
