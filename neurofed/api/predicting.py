@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
@@ -48,11 +49,13 @@ def predict(
     """
     predictor = _open_given(run, model, out, chip)
     predictions: list[Prediction] = []
-    for position, one in enumerate(_list_inputs(files, predictor.example_axes)):
-        if isinstance(one, str | os.PathLike):
-            predictions += map(predictor.predict, expand_paths([Path(one)], predictor.input_spec.endings))
+    given = enumerate(_list_inputs(files, predictor.example_axes))
+    for are_paths, group in itertools.groupby(given, lambda pair: isinstance(pair[1], str | os.PathLike)):
+        if are_paths:
+            paths = expand_paths((Path(one) for _, one in group), predictor.input_spec.endings)
+            predictions += predictor.predict_files(list(paths))
         else:
-            predictions.append(predictor.predict_example(one, Path(f"inputs[{position}]")))
+            predictions += (predictor.predict_example(one, Path(f"inputs[{position}]")) for position, one in group)
     return predictions
 
 

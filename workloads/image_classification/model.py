@@ -150,7 +150,16 @@ class PretrainedClassifier(WithBackbone[SummedClassifier]):
 
     def classify(self, images: Tensor) -> tuple[Tensor, Tensor | None]:
         """The logits, and the scores (B,) of `FeatureStatistics.unknown_scores` if the model has a detector."""
-        trained, vectors = self.trained, self.layers["backbone"](images)
+        return self.classify_vectors(self.extract_vectors(images))
+
+    def extract_vectors(self, images: Tensor) -> Tensor:
+        """The output of the frozen stages (1, B, F)."""
+        vectors: Tensor = self.layers["backbone"](images)
+        return vectors
+
+    def classify_vectors(self, vectors: Tensor) -> tuple[Tensor, Tensor | None]:
+        """As `classify`, for the result of `extract_vectors`."""
+        trained = self.trained
         if not trained.has_sums:
             return trained(vectors), None
         if self.reference and trained.summed_classes > 0:

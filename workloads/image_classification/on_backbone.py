@@ -18,7 +18,7 @@ from workloads.image_classification.advice import advise_on_preset
 from workloads.image_classification.inference import describe_file_input
 from workloads.image_classification.model import PretrainedClassifier, build_frozen_stages
 from workloads.image_classification.settings import Settings
-from workloads.prediction import FileInput
+from workloads.prediction import BatchedBackbone, FileInput
 from workloads.pretrained.backbone import FrozenBackbone
 from workloads.pretrained.classifier import SummedClassifier
 from workloads.pretrained.confidence import CONFIDENCE_SIZE, fit_logit_factor, sum_batch_confidences
@@ -134,4 +134,7 @@ class BackboneClassification(ClassificationTask[Settings, H]):
             describe_file_input(self.settings, self.classes, self.scale_images),
             complete=partial(PretrainedClassifier, self.backbone, self.settings),
             classify=PretrainedClassifier.classify,
+            batched=BatchedBackbone(
+                self._batch_images, PretrainedClassifier.extract_vectors, PretrainedClassifier.classify_vectors
+            ),
         )

@@ -106,6 +106,21 @@ class WindowAnswer:
 
 
 @dataclass(frozen=True, slots=True)
+class BatchedBackbone:
+    """Splits a classifier, so that its frozen stages take several files at once. Their sums are exact in any batch.
+
+    Attributes:
+        files: size of a batch.
+        extract: takes the whole network and inputs (T, B, ...), and returns the output of those stages (T, B, ...).
+        classify: as `FileInput.classify`, for that output.
+    """
+
+    files: int
+    extract: Callable[[Any, torch.Tensor], torch.Tensor]
+    classify: Callable[[Any, torch.Tensor], tuple[torch.Tensor, torch.Tensor | None]]
+
+
+@dataclass(frozen=True, slots=True)
 class FileInput:
     """How files become the input of a trained classifier.
 
@@ -125,6 +140,7 @@ class FileInput:
         encode: as `read`, for one example in memory, with the axes of `tensor`. None if the model takes only files.
         fit_layers: takes the whole network and an input, and tells the layers whether they get spikes or analog
             values. Returns whether it has changed any. None if all inputs are of one kind.
+        batched: how several files share a pass through the backbone. With None, each file is computed alone.
     """
 
     classes: tuple[str, ...]
@@ -138,6 +154,7 @@ class FileInput:
     windows: WindowInput | None = None
     encode: Callable[[Any], torch.Tensor] | None = None
     fit_layers: Callable[[Any, torch.Tensor], bool] | None = None
+    batched: BatchedBackbone | None = None
 
     def apply(self, network: torch.nn.Module, inputs: torch.Tensor) -> tuple[torch.Tensor, list[float | None]]:
         """The output (B, classes) of the whole network, and the `Prediction.unknown_score` of each example."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -41,7 +41,7 @@ _UNKNOWN_LENGTH = (
 
 
 class Predictor:
-    """Applies a model to files, one by one.
+    """Applies a model to files.
 
     Args:
         task: builds the network.
@@ -70,6 +70,7 @@ class Predictor:
         self.chip = chip
         self.clip_s = clip_s
         self._costs = CostTable(chip)
+        self._counts_examples_apart = True
         self.network = self.trained = task.build_model()
         if input_spec.complete:
             self.network = input_spec.complete(self.trained)
@@ -100,6 +101,23 @@ class Predictor:
         self.check_options(attention=attention)
         (prediction,) = self._predict_parts(file, None, attention, None, divide=False)
         return prediction
+
+    def predict_files(self, files: Sequence[Path]) -> Iterator[Prediction]:
+        """The result of `predict` for each file, in order, as soon as its batch is done."""
+        spec = self.input_spec
+        if not (isinstance(spec, FileInput) and spec.batched):
+            yield from map(self.predict, files)
+            return
+        for first in range(0, len(files), spec.batched.files):
+            yield from self._predict_batch(files[first : first + spec.batched.files], spec)
+
+    def predict_timelines(
+        self, files: Sequence[Path], window_s: float | None = None, *, draw: bool = False
+    ) -> Iterator[Iterable[Prediction]]:
+        """The result of `predict_timeline` for each file, in order."""
+        if self.input_spec.windows or draw or window_s not in (None, math.inf):
+            return (self.predict_timeline(file, window_s, draw=draw) for file in files)
+        return ([prediction] for prediction in self.predict_files(files))
 
     @property
     def example_axes(self) -> int:
@@ -189,6 +207,32 @@ class Predictor:
         if ending in endings or ending in KINDS["clips"]:
             return ending in KINDS["clips"]
         return [kind for kind in KINDS if not KINDS[kind].isdisjoint(endings)] == ["clips"]
+
+    def _predict_batch(self, files: Sequence[Path], spec: FileInput) -> Iterator[Prediction]:
+        assert spec.batched
+        read = [self._read_input(file, spec) for file in files]
+        inputs = [x for x in read if isinstance(x, torch.Tensor)]
+        extracted = None
+        if len(inputs) > 1 and self._counts_examples_apart:
+            with torch.no_grad():
+                extracted = self._counted.run_batch(spec.batched.extract, torch.cat(inputs, 1))
+            self._counts_examples_apart = extracted is not None
+        rest = replace(spec, classify=spec.batched.classify) if extracted else spec
+        examples = iter(extracted or [(x, None) for x in inputs])
+        for file, one in zip(files, read, strict=True):
+            if isinstance(one, Prediction):
+                yield one
+            else:
+                x, trace = next(examples)
+                yield self._add_cost(partial(self._classify, file, rest, x, False, trace))
+
+    def _read_input(self, file: Path, spec: FileInput) -> torch.Tensor | Prediction:
+        """The network's input, or a prediction that says why the file cannot be read."""
+        try:
+            self._check_file_kind(file)
+            return spec.read(file)
+        except (ConfigError, DataError, OSError) as error:
+            return Prediction(file, (), describe_read_error(file, error))
 
     def _predict_parts(
         self, file: Path, window_s: float | None, draw: bool, boxes: Path | None, *, divide: bool
@@ -285,10 +329,12 @@ class Predictor:
         png = caption.draw() if draw else b""
         return Prediction(file, (), caption=caption.text, png=png, warning=caption.warning), trace
 
-    def _classify(self, file: Path, input_spec: FileInput, inputs: torch.Tensor, draw: bool) -> _Counted:
+    def _classify(
+        self, file: Path, input_spec: FileInput, inputs: torch.Tensor, draw: bool, trace: Trace | None = None
+    ) -> _Counted:
         if input_spec.fit_layers and input_spec.fit_layers(self.network, inputs):
             self._counted = CountedNetwork(self.network)
-        (outputs, (unknown_score,)), trace = self._counted.run(input_spec.apply, inputs)
+        (outputs, (unknown_score,)), trace = self._counted.run(input_spec.apply, inputs, trace=trace)
         confidences = outputs[0].softmax(0).tolist()
         scores = sorted(zip(input_spec.classes, confidences, strict=True), key=lambda score: -score[1])
         png = input_spec.attention(self.network, inputs) if draw and input_spec.attention else b""

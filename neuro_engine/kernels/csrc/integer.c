@@ -74,8 +74,8 @@ SEPARATE int count_inputs(const step *s, const uint8_t *x, counts *counted) {
             const int64_t found = s->takes_pixels ? count_signed(x + 2 * at, size) : count_spiking(x + at, size);
             events += found, connections += found * taps[column];
         }
-        counted->events += events;
-        counted->connections += connections * count_taps(s, row % s->h, s->oh);
+        counted[row / s->h].events += events;
+        counted[row / s->h].connections += connections * count_taps(s, row % s->h, s->oh);
     }
     free(taps);
     return 0;
@@ -429,7 +429,8 @@ static void write_outputs(const step *s, const operands *o, const uint8_t *restr
     }
 }
 
-/* Runs the steps on the maps in `memory`, which has room for a padded input at `padded`. `counted` may be NULL. */
+/* Runs the steps on the maps in `memory`, which has room for a padded input at `padded`. `counted` is [steps][images],
+ * or NULL. */
 int run_integer_network(const step *steps, const operands *all, int64_t count, uint8_t *memory, int64_t padded,
                         counts *counted, int is_half, int threads) {
     for (int64_t k = 0; k < count; k++) {
@@ -441,10 +442,12 @@ int run_integer_network(const step *steps, const operands *all, int64_t count, u
         else if (s->kind == CONVOLUTION && convolve(s, all + k, memory, memory + padded, is_half, threads)) return 1;
         write_outputs(s, all + k, memory + s->target, is_half);
         if (!counted || s->kind != CONVOLUTION) continue;
-        if (count_inputs(s, memory + s->source, counted + k)) return 1;
-        const int64_t size = s->n * s->oh * s->ow * s->oc;
-        if (s->is_signed) counted[k].fired = count_signed(memory + s->target, size);
-        else if (s->max_spikes) counted[k].fired = count_spiking(memory + s->target, size);
+        counts *images = counted + k * s->n;
+        if (count_inputs(s, memory + s->source, images)) return 1;
+        for (int64_t n = 0, size = s->oh * s->ow * s->oc; s->max_spikes && n < s->n; n++) {
+            const uint8_t *spikes = memory + s->target + (n * size << s->is_signed);
+            images[n].fired = s->is_signed ? count_signed(spikes, size) : count_spiking(spikes, size);
+        }
     }
     return 0;
 }

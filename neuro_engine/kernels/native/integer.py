@@ -188,12 +188,14 @@ class IntegerResult(NamedTuple):
         counts: for each step, its inputs that are not 0, their connections to one output channel, and the neurons that
             fired. They are 0 for a pool, and the list is empty if nothing was counted.
         current: the last map (N, C, H, W) in float32, if it is a current.
+        image_counts: the counts of each image, if any were counted.
     """
 
     maps: dict[int, Tensor]
     sums: dict[int, Tensor]
     counts: list[list[int]]
     current: Tensor | None = None
+    image_counts: Sequence[list[list[int]]] = ()
 
 
 class _StepStruct(ctypes.Structure):
@@ -356,7 +358,8 @@ class IntegerNetwork:
         for column, outputs in ((-2, result.maps), (-1, result.sums)):
             for n, output in outputs.items():
                 table[n - 1, column] = output.data_ptr()
-        memory, counted = buffers.empty((self._memory_bytes,), torch.uint8), np.zeros((len(self.steps), 3), np.int64)
+        memory = buffers.empty((self._memory_bytes,), torch.uint8)
+        counted = np.zeros((len(self.steps), len(x), 3), np.int64)
         first = memory[: given.bytes].view(torch.uint8 if given.limit <= MAX_BYTE else torch.int16)
         first.view(x.movedim(1, 3).shape).movedim(3, 1).copy_(x)
         call(
@@ -368,7 +371,9 @@ class IntegerNetwork:
             images, channels, h, w = last.shape
             current = memory[self._last_place :][: last.bytes].view(torch.float32).view(images, h, w, channels)
             result = result._replace(current=current.movedim(3, 1))
-        return result._replace(counts=counted.tolist()) if counts else result
+        if not counts:
+            return result
+        return result._replace(counts=counted.sum(1).tolist(), image_counts=counted.swapaxes(0, 1).tolist())
 
     def _find_addresses(self, step: Step, operands: Operands | None) -> tuple[int, ...]:
         if not step.channels and operands is None:

@@ -19,11 +19,12 @@ from torch.nn.modules.module import _global_forward_hooks, _global_forward_pre_h
 from neuro_engine.chain_modules import is_changed
 from neuro_engine.engines.forward import LayerSpec, count_neuron, count_synapse
 from neuro_engine.engines.operand import Operand
+from neuro_engine.example_traces import ExampleTraces
 from neuro_engine.geometry import Geometry
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import is_exporting, kernels_of
 from neuro_engine.kernels.integer_check import choose_instructions
-from neuro_engine.kernels.native.integer import IntegerNetwork, MapFormat, Operands, Step
+from neuro_engine.kernels.native.integer import IntegerNetwork, IntegerResult, MapFormat, Operands, Step
 from neuro_engine.layers import Chain, Current, MaxPool2d
 from neuro_engine.layers.current import count_current
 from neuro_engine.models.pretrained.convolution import ConvertedConv2d, IntegerConv2d
@@ -186,12 +187,23 @@ def _run_at_once(stages: Sequence[nn.Module], x: Tensor, means: bool) -> list[St
     except ValueError:  # the layers say better what is wrong
         raise NeedsLayersError from None
     for trace, layers in wiring.counted.items():
-        numbers = [number for layer in layers for number in result.counts[layer[0]]]
-        trace.record_later(StepRecorder(network, tuple(layers)), numbers)
+        _record_counts(trace, network, tuple(layers), result)
     return [
         StageOutput(result.maps[end], _average([result.sums[n] for n in numbers], result.maps[end]) if means else None)
         for end, numbers in zip(ends, blocks, strict=True)
     ]
+
+
+def _record_counts(
+    trace: Trace, network: IntegerNetwork, layers: tuple[_CountedLayer, ...], result: IntegerResult
+) -> None:
+    parts = [(trace, result.counts)]
+    if isinstance(trace, ExampleTraces):
+        (_, *shape), limit = network.formats[0]
+        network = _plan_network(network.steps, MapFormat((1, *shape), limit), network.unit)  # type: ignore[arg-type]
+        parts = list(zip(trace.examples, result.image_counts, strict=True))
+    for own, counts in parts:
+        own.record_later(StepRecorder(network, layers), [number for layer in layers for number in counts[layer[0]]])
 
 
 def _read_input(wiring: Wiring, x: Tensor) -> tuple[Tensor, int, float]:

@@ -6,7 +6,7 @@ import itertools
 import json
 import os
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -162,8 +162,8 @@ def _predict_files(
 
     paths = list(expand_paths(files, source.endings))
     known = {**known, **read_file_versions(paths)}
-    for path in paths:
-        printer.show(*source.predict(path))
+    for predictions, chip in source.predict(paths):
+        printer.show(predictions, chip)
     printer.show_cost()
     if watch:
         click.echo(f"waiting for files in {watch}; Ctrl-C ends", err=True)
@@ -172,7 +172,7 @@ def _predict_files(
                 if printer.has_written(path):  # else each result would be enlarged again
                     continue
                 if takes_ending(source.endings, path.suffix.lower()):
-                    printer.show(*source.predict(path))
+                    printer.show(*next(source.predict([path])))
                 else:
                     click.echo(escape_line(f"{path}: left out: the model does not read such files"), err=True)
     elif printer.failed:
@@ -213,12 +213,12 @@ class _PredictionSource(NamedTuple):
 
     Attributes:
         endings: endings of the files that it reads.
-        predict: returns the prediction of a file or those of its windows, and the name of the chip.
+        predict: yields for each file its prediction or those of its windows, and the name of the chip.
         reload_before_each: loads the newest model before each of some files.
     """
 
     endings: Collection[str]
-    predict: Callable[[Path], tuple[Iterable[Prediction], str]]
+    predict: Callable[[list[Path]], Iterator[tuple[Iterable[Prediction], str]]]
     reload_before_each: Callable[[Iterable[Path]], Iterable[Path]] = iter
 
 
@@ -232,12 +232,12 @@ def _make_local_source(
     predictor.check_options(window_s, attention=attention)
     follower = RunFollower(predictor, run_id, out) if run_id else None
 
-    def predict_file(file: Path) -> tuple[Iterable[Prediction], str]:
+    def predict_files(files: list[Path]) -> Iterator[tuple[Iterable[Prediction], str]]:
         newest = follower.predictor if follower else predictor
-        return newest.predict_timeline(file, window_s, draw=attention), newest.chip.name
+        return ((one, newest.chip.name) for one in newest.predict_timelines(files, window_s, draw=attention))
 
     return _PredictionSource(
-        predictor.input_spec.endings, predict_file, follower.reload_before_each if follower else iter
+        predictor.input_spec.endings, predict_files, follower.reload_before_each if follower else iter
     )
 
 
@@ -260,7 +260,7 @@ def _make_remote_source(
         return [prediction], chip
 
     endings = request_endings(address, security, model) if has_folders else frozenset()
-    return _PredictionSource(endings.union(*KINDS.values()), request)
+    return _PredictionSource(endings.union(*KINDS.values()), lambda files: map(request, files))
 
 
 class PredictionPrinter:

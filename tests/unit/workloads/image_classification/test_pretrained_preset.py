@@ -12,6 +12,7 @@ from PIL import Image
 from support.backbones import write_tiny_resnet
 
 from neuro_engine.chip import Chip
+from neuro_engine.kernels.integer_check import choose_instructions
 from neurofed.api.local_run import prepare_local_run
 from neurofed.cli import cli
 from neurofed.cli.hardware.target import load_target
@@ -231,6 +232,43 @@ def test_it_learns_and_predicts_as_it_was_trained(values, photos, stripes, chang
     assert (like.label, like.confidence) == ("blue", float(logits.softmax(0)[0]))
     assert (like.unknown, unlike.unknown) == ((None, None) if "start" in changes else (False, True))
     assert (task.trace_backbone(0, 1) is None) == ("stages" in changes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("changes", [{}, {"train_stages": "1"}])
+@pytest.mark.parametrize("in_integers", [True, False])
+def test_a_batch_gives_each_file_its_own_answer_and_cost(values, photos, tmp_path, monkeypatch, changes, in_integers):
+    if not in_integers:  # the float engines count only whole batches
+        monkeypatch.setattr("neuro_engine.models.pretrained.stages.choose_instructions", lambda: None)
+    task = prepare(values, photos, micro_batch="4", **changes)
+    predictor = Predictor(task, task.file_input(), state_arrays(start_model(task)), Chip.load("core20_28nm"))
+    (tmp_path / "damaged.png").write_bytes(b"no image")
+    files = sorted((photos / "test").rglob("*.png"))[:10]
+    files[1:1] = tmp_path / "damaged.png", tmp_path / "absent.png", tmp_path
+    files.insert(6, tmp_path / "damaged.png")
+    alone = [predictor.predict(file) for file in files]
+    assert list(predictor.predict_files(files)) == alone
+    assert [one.file for one in alone if one.error] == [*files[1:4], files[6]]
+    assert len({one.energy_j for one in alone}) > 5
+
+
+@pytest.mark.slow
+def test_a_folder_is_read_batch_by_batch(values, photos):
+    task = prepare(values, photos, micro_batch="4")
+    spec, read, sizes = task.file_input(), [], []
+
+    def extract(network, images):
+        sizes.append(images.shape[1])
+        return spec.batched.extract(network, images)
+
+    batched = replace(spec.batched, extract=extract)
+    watched = replace(spec, read=lambda path: read.append(path) or spec.read(path), batched=batched)
+    predictor = Predictor(task, watched, state_arrays(start_model(task)), Chip.load("core20_28nm"))
+    files = sorted((photos / "test").rglob("*.png"))[:10]
+    timelines = predictor.predict_timelines(files)
+    assert ([one.file for one in next(timelines)], read) == (files[:1], files[:4])
+    assert [one.file for (one,) in timelines] == files[1:]
+    assert sizes == ([4, 4, 2] if choose_instructions() else [4])
 
 
 @pytest.mark.slow
