@@ -6,13 +6,10 @@ import torch
 from torch import nn
 from torch.nn.parameter import is_lazy
 
-from neuro_engine.layers.base import EngineLayer
-
 
 def _has_changing_buffers(module: nn.Module) -> bool:
-    if isinstance(module, EngineLayer) and module._has_constant_buffers:
-        return False
-    return bool(module._buffers)
+    """A class says with `_has_constant_buffers` that no forward pass writes to them."""
+    return bool(module._buffers) and not getattr(module, "_has_constant_buffers", False)
 
 
 class StepState:

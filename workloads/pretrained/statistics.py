@@ -104,6 +104,7 @@ class FeatureStatistics(nn.Module):
     whitening: Tensor
     examples: Tensor
     threshold: Tensor
+    _has_constant_buffers = True
 
     def __init__(self, features: int, classes: int, limit: float, ridge: float = DETECTOR_RIDGE) -> None:
         super().__init__()

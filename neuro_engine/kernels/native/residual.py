@@ -62,6 +62,15 @@ class ResidualPass(NamedTuple):
     numbers: list[int]
 
 
+class _Conv(NamedTuple):
+    """What each call needs of a convolution's step, whose fields are slow to read. `place` is its first tensor's."""
+
+    place: int
+    shape: tuple[int, ...]
+    takes_factors: bool
+    learns: bool
+
+
 class ResidualNetwork:
     """Convolutions with skips, maximum pools, and joins of channels.
 
@@ -77,6 +86,7 @@ class ResidualNetwork:
     def __init__(self, steps: Sequence[ResidualStep]) -> None:
         _check_steps(steps)
         self._steps = (ResidualStep * len(steps))(*steps)
+        self._convs = [_describe_conv(steps, n) for n, step in enumerate(steps) if step.kind == CONVOLUTION]
         self._first = self._steps[0].layer.forward
         ends = [step.feature + step.layer.forward.oc for step in steps if step.feature >= 0]
         ends += [step.moments + 2 * step.layer.forward.oc for step in steps if step.moments]
@@ -113,10 +123,10 @@ class ResidualNetwork:
             raise ValueError(f"gradient: expected {shape} of this network's pass, got {tuple(grad.shape)}")
         addresses = self._point(convs)
         grads: list[Tensor] = []
-        for (n, step), conv in zip(self._list_convs(), convs, strict=True):
-            if step.learns:
+        for (place, _, _, learns), conv in zip(self._convs, convs, strict=True):
+            if learns:
                 pair = [buffers.empty_strided(x.shape, x.stride(), torch.float32) for x in (conv.weight, conv.bias)]
-                addresses[n * _TENSORS + len(conv) : (n + 1) * _TENSORS] = [x.data_ptr() for x in pair]
+                addresses[place + len(conv) : place + _TENSORS] = [x.data_ptr() for x in pair]
                 grads += pair
         grad = grad.contiguous().view(-1)
         shared = buffers.empty((self._bytes[1],), torch.uint8)
@@ -132,22 +142,23 @@ class ResidualNetwork:
         """The counts of a convolution."""
         return SynapseCounts(*[(number,) for number in numbers[step * _NUMBERS : (step + 1) * _NUMBERS]])
 
-    def _list_convs(self) -> list[tuple[int, ResidualStep]]:
-        return [(n, step) for n, step in enumerate(self._steps) if step.kind == CONVOLUTION]
-
     def _point(self, convs: Sequence[ConvTensors]) -> ctypes.Array[ctypes.c_void_p]:
         addresses = (ctypes.c_void_p * (len(self._steps) * _TENSORS))()
-        for (n, step), conv in zip(self._list_convs(), convs, strict=True):
-            g = step.layer.forward
-            addresses[n * _TENSORS] = _point_at_weights(conv, (g.oc, g.c, g.kh, g.kw))
-            skips_spikes = step.skip > 0 and not self._steps[step.skip - 1].is_current
+        for (place, shape, takes_factors, _), conv in zip(self._convs, convs, strict=True):
+            addresses[place] = _point_at_weights(conv, shape)
             first = 2 if conv.row_scale is None else 1
-            vectors = conv[first:] if skips_spikes or step.is_signed else conv[first:-1]
-            for slot, x in enumerate(vectors, first):
-                if x is None or x.numel() != g.oc:
-                    raise ValueError(f"{conv._fields[slot]}: expected one value for each of {g.oc} channels")
-                addresses[n * _TENSORS + slot] = flat_pointer(conv._fields[slot], x, torch.float32)
+            for slot, x in enumerate(conv[first:] if takes_factors else conv[first:-1], first):
+                if x is None or x.numel() != shape[0]:
+                    raise ValueError(f"{conv._fields[slot]}: expected one value for each of {shape[0]} channels")
+                addresses[place + slot] = flat_pointer(conv._fields[slot], x, torch.float32)
         return addresses
+
+
+def _describe_conv(steps: Sequence[ResidualStep], number: int) -> _Conv:
+    step = steps[number]
+    g = step.layer.forward
+    skips_spikes = step.skip > 0 and not steps[step.skip - 1].is_current
+    return _Conv(number * _TENSORS, (g.oc, g.c, g.kh, g.kw), bool(skips_spikes or step.is_signed), bool(step.learns))
 
 
 def _point_at_weights(conv: ConvTensors, shape: tuple[int, ...]) -> ctypes.c_void_p:

@@ -63,7 +63,11 @@ def outputs_last_pointer(name: str, weight: Tensor, shape: Sequence[int]) -> cty
 
 
 def _has_outputs_last(weight: Tensor) -> bool:
-    return weight.dim() == 4 and weight.permute(2, 3, 1, 0).is_contiguous()
+    if weight.dim() != 4:
+        return False
+    outputs, inputs, _, columns = weight.shape
+    is_usual = weight.stride() == (1, outputs, columns * inputs * outputs, inputs * outputs)  # saves making a view
+    return is_usual or weight.permute(2, 3, 1, 0).is_contiguous()
 
 
 def can_unscale(x: Tensor) -> bool:

@@ -75,6 +75,7 @@ class ConvertedConv2d(SpikingConv2d):
 
     row_scale: Tensor | None
     bias_unit = 1.0
+    _has_constant_buffers = True
     observe_input: Callable[[Tensor], None] | None = None
 
     def __init__(self, conv: ConvLayout, weight: Tensor, bias: Tensor, max_spikes: int, trainable: bool) -> None:

@@ -11,9 +11,10 @@ from collections.abc import Mapping
 import torch
 from safetensors import SafetensorError
 from safetensors.torch import load
-from torch import Tensor, nn
+from torch import Tensor
 
 from neuro_engine.built_in import mark_workload_module
+from workloads.super_resolution.integer.changed_weights import ChangedConv, Conversion
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv, SignedConv
 from workloads.super_resolution.integer.model import IntegerUpscaler
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY
@@ -27,30 +28,7 @@ _TILE = 336
 
 
 @mark_workload_module
-class _ChangedWeights(GraphConv):
-    """Its parameters are a change of the source's weights and bias, in their units."""
-
-    base_weight: Tensor
-    base_bias: Tensor
-    tap_gains: Tensor
-    output_units: Tensor
-
-    def hold_source(self, tensors: Mapping[str, Tensor], name: str, input_units: Tensor) -> None:
-        """Take the tensors of a conversion. Units are the source's values for which one spike stands."""
-        nn.init.zeros_(self.weight)
-        self.register_buffer("base_weight", _take(tensors, f"{name}.weight", self.weight.shape), persistent=False)
-        self.register_buffer("base_bias", _take(tensors, f"{name}.bias", self.bias.shape), persistent=False)
-        self.register_buffer("output_units", _take(tensors, f"{name}.units", self.bias.shape), persistent=False)
-        if not (self.output_units > 0).all():
-            raise ValueError(f"{name}.units: expected positive values")
-        self.hold_for_each_tap("tap_gains", input_units.view(-1, 1, 1) / self.output_units.view(-1, 1, 1, 1))
-
-    def synapse_weights(self) -> tuple[Tensor, Tensor]:
-        return (self.base_weight + self.weight) * self.tap_gains, (self.base_bias + self.bias) / self.output_units
-
-
-@mark_workload_module
-class _ChangedSignedConv(_ChangedWeights, SignedConv):
+class _ChangedSignedConv(ChangedConv, SignedConv):
     """A hidden layer."""
 
 
@@ -65,15 +43,14 @@ class SpikingEsrgan(IntegerUpscaler):
         convs: dict[str, GraphConv] = {}
         read, units = Channels(INPUT, 0, 3), torch.full((3,), 1 / _WHITE)
         for name in list_layer_names(hidden):
-            conv: _ChangedWeights
+            conv: ChangedConv
             if len(convs) < hidden:
                 node = ConvNode((read,), width, 3, MAX_SPIKES, is_signed=True)
                 conv = _ChangedSignedConv(node, _take(tensors, f"{name}.slopes", torch.Size((width,))))
             else:
-                conv = _ChangedWeights(ConvNode((read,), CHANNELS, 3, 0))
-            conv.hold_source(tensors, name, units)
+                conv = ChangedConv(ConvNode((read,), CHANNELS, 3, 0))
             convs[name] = conv
-            read, units = Channels(name, 0, width), conv.output_units
+            read, units = Channels(name, 0, width), _hold_source(conv, tensors, name, units)
         super().__init__(ConvGraph(convs, _WHITE), BLOCK, reach=len(convs), tile=_TILE)
 
     def forward(self, x: Tensor) -> Tensor:
@@ -102,6 +79,20 @@ def load_esrgan(content: bytes) -> SpikingEsrgan:
             return SpikingEsrgan(load(content))
     except (SafetensorError, KeyError) as error:
         raise ValueError(f"its file is not a converted Real-ESRGAN ({error}); name the source again") from None
+
+
+def _hold_source(conv: ChangedConv, tensors: Mapping[str, Tensor], name: str, input_units: Tensor) -> Tensor:
+    """Make a layer's parameters a change of the source's weights and bias. Returns the units of its outputs.
+
+    A unit is the source's value for which one spike stands.
+    """
+    weight = _take(tensors, f"{name}.weight", conv.weight.shape)
+    bias, units = (_take(tensors, f"{name}.{key}", conv.bias.shape) for key in ("bias", "units"))
+    if not (units > 0).all():
+        raise ValueError(f"{name}.units: expected positive values")
+    gains = input_units.view(-1, 1, 1) / units.view(-1, 1, 1, 1)
+    conv.hold_conversion(Conversion(weight * gains, bias / units, gains, 1 / units))
+    return units
 
 
 def _take(tensors: Mapping[str, Tensor], key: str, shape: torch.Size) -> Tensor:

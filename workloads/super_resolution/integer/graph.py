@@ -78,11 +78,6 @@ class GraphConv(SpikingConv2d):
         self.bias = nn.Parameter(torch.zeros(node.outputs))
         self.register_buffer("input_mean", torch.zeros(node.inputs, 1, 1), persistent=False)
 
-    def hold_for_each_tap(self, name: str, factors: Tensor) -> None:
-        """Keep factors (..., 1, 1) of the weights as a buffer (..., K, K). Torch broadcasts slowly over so few taps."""
-        repeated = factors.expand(*factors.shape[:-2], self.node.side, self.node.side)
-        self.register_buffer(name, repeated.contiguous(), persistent=False)
-
     def synapse_weights(self) -> tuple[Tensor, Tensor]:
         return self.weight, self.bias
 

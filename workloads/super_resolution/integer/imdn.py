@@ -14,9 +14,10 @@ import torch
 import torch.nn.functional as F
 from safetensors import SafetensorError
 from safetensors.torch import load
-from torch import Tensor, nn
+from torch import Tensor
 
 from neuro_engine.built_in import mark_workload_module
+from workloads.super_resolution.integer.changed_weights import ChangedConv, Conversion
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv
 from workloads.super_resolution.integer.model import IntegerUpscaler, enlarge_bicubically
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY, local_contrast, local_mean
@@ -63,50 +64,32 @@ def has_resting_channel(name: str) -> bool:
 
 
 @mark_workload_module
-class ConvertedConv(GraphConv):
+class ConvertedConv(ChangedConv):
     """Its parameters are a change of the converted weights, in units of the deviations of its inputs and outputs.
 
     The change acts on centred inputs. Otherwise each step would shift the output by the inputs' resting counts.
-
-    Attributes:
-        tap_gains: the unit of each weight's change.
-        centring: an output's parameters times this cancel its shift: in its bias, or in each tap of a resting channel.
     """
-
-    base_weight: Tensor
-    base_bias: Tensor
-    input_gain: Tensor
-    output_gain: Tensor
-    tap_gains: Tensor
-    centring: Tensor
 
     def __init__(self, name: str, node: ConvNode, tensors: Mapping[str, Tensor]) -> None:
         super().__init__(node)
-        nn.init.zeros_(self.weight)
-        like: dict[str, Tensor] = {"base_weight": self.weight, "base_bias": self.bias, "output_gain": self.bias}
-        like |= {"input_mean": self.input_mean, "input_gain": self.input_mean}
-        for key, model in like.items():
-            tensor = tensors[f"{name}.{key}"]
-            if (tensor.shape, tensor.dtype) != (model.shape, torch.float32) or not tensor.isfinite().all():
-                raise ValueError(f"{name}.{key}: expected finite values {tuple(model.shape)} in float32")
-            self.register_buffer(key, tensor, persistent=False)
-        self._reads_resting_channel = has_resting_channel(node.sources[-1].map)
-        self.hold_for_each_tap("tap_gains", self.output_gain.view(-1, 1, 1, 1) * self.input_gain)
-        centring = -(self.input_gain * self.input_mean).flatten()
-        if self._reads_resting_channel:  # unlike a bias, it is missing where the padding is
-            self.tap_gains[:, -1] = 0
-            centring = torch.kron(centring[:, None] / RESTING_SPIKES, torch.eye(node.side**2))
-        else:
-            centring = centring.repeat_interleave(node.side**2)
-        self.register_buffer("centring", centring, persistent=False)
 
-    def synapse_weights(self) -> tuple[Tensor, Tensor]:
-        weight, bias, rows = (self.weight * self.tap_gains).add_(self.base_weight), self.bias, self.weight.flatten(1)
-        if self._reads_resting_channel:
-            weight.flatten(2)[:, -1].addcmul_(rows.mm(self.centring), self.output_gain[:, None])
+        def take(key: str, like: Tensor) -> Tensor:
+            tensor = tensors[f"{name}.{key}"]
+            if (tensor.shape, tensor.dtype) != (like.shape, torch.float32) or not tensor.isfinite().all():
+                raise ValueError(f"{name}.{key}: expected finite values {tuple(like.shape)} in float32")
+            return tensor
+
+        base = take("base_weight", self.weight), take("base_bias", self.bias)
+        output_gain, input_gain = take("output_gain", self.bias), take("input_gain", self.input_mean)
+        self.input_mean = take("input_mean", self.input_mean)
+        gains, taps = output_gain.view(-1, 1, 1, 1) * input_gain, node.side**2
+        centring = -(input_gain * self.input_mean).flatten()
+        if has_resting_channel(node.sources[-1].map):  # unlike a bias, it is missing where the padding is
+            gains[:, -1] = 0
+            by_tap = torch.kron(centring[:, None] / RESTING_SPIKES, torch.eye(taps))
+            self.hold_conversion(Conversion(*base, gains, output_gain, tap_centring=by_tap))
         else:
-            bias = bias.addmv(rows, self.centring)
-        return weight, (bias * self.output_gain).add_(self.base_bias)
+            self.hold_conversion(Conversion(*base, gains, output_gain, centring.repeat_interleave(taps)))
 
 
 @mark_workload_module

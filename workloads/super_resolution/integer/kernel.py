@@ -22,6 +22,7 @@ from neuro_engine.kernels.native.integer import (
 from neuro_engine.kernels.native.residual import ConvTensors
 from neuro_engine.models.pretrained.stages import NeedsLayersError, StepRecorder
 from neuro_engine.models.pretrained.trained_steps import TrainedConvs
+from workloads.super_resolution.integer.changed_weights import list_synapse_weights
 from workloads.super_resolution.integer.graph import INPUT, ConvGraph, GraphConv, SignedConv
 
 _MAX_WEIGHT = 3640
@@ -106,8 +107,7 @@ def train_in_kernel(graph: ConvGraph, x: Tensor) -> Tensor | None:
     if any(map(is_changed, (graph, *graph.convs.values()))):
         return None
     convs = TrainedConvs()
-    for conv in graph.convs.values():
-        weight, bias = conv.synapse_weights()
+    for conv, (weight, bias) in zip(graph.convs.values(), list_synapse_weights(graph.convs.values()), strict=True):
         try:
             convs.add(conv, ConvTensors(weight, None, bias, _find_factors(graph, conv)))
         except NeedsLayersError:

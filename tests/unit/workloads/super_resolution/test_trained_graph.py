@@ -8,6 +8,7 @@ from neuro_engine.kernels import native
 from neuro_engine.threads import use_threads
 from neuro_engine.trace import Engine, Trace
 from workloads.super_resolution.common.muon import Muon
+from workloads.super_resolution.integer.changed_weights import ChangedConv, Conversion, list_synapse_weights
 from workloads.super_resolution.integer.graph import Channels, ConvNode
 from workloads.super_resolution.integer.imdn import RESTING_SPIKES, ConvertedConv
 from workloads.super_resolution.integer.kernel import train_in_kernel
@@ -81,9 +82,20 @@ def test_a_change_of_converted_weights_acts_on_centred_inputs(source):
     for parameter in conv.parameters():
         torch.nn.init.normal_(parameter)
     padding = int(source == "entry")  # only a resting channel shows where the border is
-    change = torch.conv2d((x - means) * conv.input_gain, conv.weight, conv.bias, 1, padding)
+    change = torch.conv2d((x - means) * tensors["conv.input_gain"], conv.weight, conv.bias, 1, padding)
     expected = torch.conv2d(x, conv.base_weight, conv.base_bias, 1, padding) + change * conv.output_gain.view(-1, 1, 1)
     torch.testing.assert_close(torch.conv2d(x, *conv.synapse_weights(), 1, padding), expected, atol=1e-3, rtol=0)
+    assert torch.autograd.gradcheck(lambda *_: conv.synapse_weights(), tuple(conv.double().parameters()))
+
+
+def test_a_frozen_layer_needs_no_gradient_beside_layers_that_learn():
+    convs = [ChangedConv(ConvNode((Channels("input", 0, 3),), 2, 3, 127)) for _ in range(3)]
+    for number, conv in enumerate(convs):
+        ones = torch.ones_like(conv.weight), torch.ones(2)
+        conv.hold_conversion(Conversion(number * ones[0], -number * ones[1], *ones))
+    convs[1].requires_grad_(False)
+    found = [(w.mean().item(), b.mean().item(), w.requires_grad) for w, b in list_synapse_weights(convs)]
+    assert found == [(0, 0, True), (1, -1, False), (2, -2, True)]
 
 
 def test_muon_changes_each_weight_as_if_it_were_alone():
