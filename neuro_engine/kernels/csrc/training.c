@@ -201,7 +201,7 @@ static int64_t read_input(const layer *l, const void *x, const operands *o, int6
  * the pixels of an image at each step. */
 static geometry as_images(const geometry *g, int64_t steps) {
     if (g->h * g->w * g->oh * g->ow * g->kh * g->kw > 1) return *g;
-    return (geometry){steps, g->n / steps, 1, g->c, g->n / steps, 1, g->oc, 1, 1, 1, 0, 0, 0};
+    return (geometry){steps, g->n / steps, 1, g->c, g->n / steps, 1, g->oc, 1, 1, 1, 0, 0, 0, g->is_backward};
 }
 
 /* totals [2][c] = the sum of sums [tasks][2][c]. Several groups count as so many more channels. */

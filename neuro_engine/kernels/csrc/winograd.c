@@ -9,16 +9,18 @@
 
 enum {
     SIDE = 4, PATCH = 6, POINTS = PATCH * PATCH, /* a square of outputs reads a patch of inputs */
-    GATHERED_SQUARES = 18, SCATTERED_SQUARES = 24, /* most that are transformed at once; they share a second-level cache */
+    GATHERED_SQUARES = 36, SCATTERED_SQUARES = 48, /* most that are transformed at once */
     MOST_CHANNELS = 512,                           /* above, the transformed weights take over 36 MB */
 };
 
 INLINE int64_t divide_up(int64_t a, int64_t b) { return (a + b - 1) / b; }
 INLINE int64_t count_squares(const geometry *g) { return g->n * divide_up(g->h, SIDE) * divide_up(g->w, SIDE); }
 
-/* The times of a product, relative to one of a dense tile in synapse.c (measured). Transforming the weights takes as long
- * as so many squares. */
-static const double SPIKE_TIME = 1.4, VALUE_TIME = 2., WINOGRAD_TIME = 1.25, WEIGHT_SQUARES = 8.;
+/* Times relative to that of a value in a dense tile of synapse.c (measured): of searching a value, of following an event,
+ * and of a product at a point. The transforms are shared by all channels of the other side. That of the weights takes as
+ * long as some squares. */
+static const double SEARCH_TIME = .15, SPIKE_TIME = .7, VALUE_TIME = 1.6, PRODUCT_TIME = .85, TRANSFORM_TIME = 11.;
+static const double WEIGHT_SQUARES = 8.;
 
 /* With few channels, the transforms outweigh the products. `spread` is faster up to this density times its channels. */
 static const double SPREAD_LIMIT = 14.;
@@ -31,9 +33,11 @@ static int is_faster(const geometry *g, int kind, int64_t count) {
     if (g->c % UNIT || g->oc % UNIT || maximum(g->c, g->oc) > MOST_CHANNELS) return 0;
     if (g->transposed && g->oc <= SPREAD_CHANNELS && is_sparse(count, g, SPREAD_LIMIT / (double)g->oc)) return 0;
     const double taps = (double)((3 * g->h - 2) * (3 * g->w - 2)) / (double)(g->h * g->w); /* that miss the padding */
-    const double followed = (double)count * (kind == BITS ? SPIKE_TIME : VALUE_TIME), tiled = (double)(pixels * g->c);
+    const double tiled = (double)(pixels * g->c);
+    const double followed = SEARCH_TIME * tiled + (double)count * (kind == BITS ? SPIKE_TIME : VALUE_TIME);
     const double products = POINTS * ((double)count_squares(g) + WEIGHT_SQUARES) * (double)g->c;
-    return WINOGRAD_TIME * products < taps * (followed < tiled ? followed : tiled);
+    const double time = PRODUCT_TIME + TRANSFORM_TIME / (double)g->c + TRANSFORM_TIME / (double)g->oc;
+    return time * products < taps * (followed < tiled ? followed : tiled);
 }
 
 int suits_winograd(const events *e) {
@@ -232,7 +236,7 @@ static int transform_weights(const geometry *g, const half *rows, float *blocks,
 /* Like `gather`, for a target without neurons and steps. A task is a run of squares. */
 int winograd_gather(const events *e, const half *rows, const target *to, int threads) {
     const geometry *g = e->g;
-    const int64_t c = g->c, squares = count_squares(g);
+    const int64_t c = g->c, squares = count_squares(g), run = minimum(GATHERED_SQUARES, divide_up(squares, threads));
     float *blocks = scratch(words(g->oc) * measure_block(c) * sizeof(float));
     if (!blocks) return 1;
     transform_weights(g, rows, blocks, threads);
@@ -242,8 +246,8 @@ int winograd_gather(const events *e, const half *rows, const target *to, int thr
         const int64_t input_size = POINTS * pitch_of(GATHERED_SQUARES * c);
         float *inputs = scratch((input_size + POINTS * pitch_of(GATHERED_SQUARES * BLOCK)) * sizeof(float));
         failed = !inputs;
-        for (int64_t first; !failed && (first = take(&counter) * GATHERED_SQUARES) < squares;) {
-            const int64_t count = minimum(GATHERED_SQUARES, squares - first);
+        for (int64_t first; !failed && (first = take(&counter) * run) < squares;) {
+            const int64_t count = minimum(run, squares - first);
             float *products = inputs + input_size;
             read_patches(g, find_source(e), 0, c, first, count, inputs);
             for (int64_t column = 0; column < g->oc; column += BLOCK) {
@@ -285,16 +289,18 @@ INLINE int32_t *mark_nonzeros(const geometry *g, source s, int64_t first) {
  * are the marks of that input, which is `shift` places ahead. */
 INLINE void clear_unmet(const geometry *g, const int32_t *x, int64_t shift, const int32_t *grad, int64_t begin, int64_t end,
                         int64_t width, float *row) {
-    for (int64_t v = 0; v < width; v += LANES) {
-        const vec sums = load_float(row + v);
-        mask unmet = sums != 0.f;
-        for (int64_t word = begin; word < end && any(unmet); word++) {
-            const int32_t *ahead = x + (word + (shift >> 5)) * g->c;
-            const uint64_t pair = (uint32_t)ahead[0] | (uint64_t)(uint32_t)ahead[g->c] << 32;
-            unmet &= (*(const mask *)(grad + word * g->oc + v) & (int32_t)(pair >> (shift & 31))) == 0;
-        }
-        store_float(row + v, blend(unmet, splat(0.f), sums));
+    const int vectors = (int)(width / LANES);
+    mask unmet[BLOCK / LANES], left = {0};
+    for (int v = 0; v < vectors; v++) left |= unmet[v] = load_float(row + v * LANES) != 0.f;
+    for (int64_t word = begin; word < end && any(left); word++) {
+        const int32_t *ahead = x + (word + (shift >> 5)) * g->c;
+        const uint64_t pair = (uint32_t)ahead[0] | (uint64_t)(uint32_t)ahead[g->c] << 32;
+        const int32_t places = (int32_t)(pair >> (shift & 31));
+        left = (mask){0};
+        for (int v = 0; v < vectors; v++) left |= unmet[v] &= (*(const mask *)(grad + word * g->oc + v * LANES) & places) == 0;
     }
+    if (!any(left)) return;
+    for (int v = 0; v < vectors; v++) store_float(row + v * LANES, blend(unmet[v], splat(0.f), load_float(row + v * LANES)));
 }
 
 /* A task of WG: the squares from `begin` to `end`, `inputs` channels from `channel` on, and `width` from `column` on. */
@@ -329,9 +335,12 @@ static void finish_part(const geometry *g, part p, const float *sums, const int3
     for (int64_t v = 0; v < p.inputs * p.width; v += LANES)
         transform(FROM_POINTS, 3, sums + v, 0, pitch_of(p.inputs * p.width), out + v, g->c * p.width);
     for (int64_t tap = 0; tap < 9; tap++)
-        for (int64_t i = 0; i < p.inputs; i++)
-            clear_unmet(g, x_marks + p.channel + i, find_place(g, 0, tap / 3) + tap % 3, grad_marks + p.column, begin, end,
-                        p.width, out + (tap * g->c + i) * p.width);
+        for (int64_t i = 0, shift = find_place(g, 0, tap / 3) + tap % 3; i < p.inputs; i++) {
+            const int32_t *x = x_marks + p.channel + i, *grad = grad_marks + p.column;
+            float *row = out + (tap * g->c + i) * p.width;
+            if (p.width == BLOCK) clear_unmet(g, x, shift, grad, begin, end, BLOCK, row); /* faster for the common case */
+            else clear_unmet(g, x, shift, grad, begin, end, p.width, row);
+        }
 }
 
 /* Like `synapse_scatter`, for a geometry that is not transposed. A task is a block of inputs and one of outputs, in one
