@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from argparse import Namespace
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -16,9 +17,9 @@ Measure = Callable[[Ledger, Path, Sequence[int], bool], tuple[list[Row], list[Ro
 """From the ledger, a folder, the seeds and --quick, to the rows and the targets."""
 
 
-def repeat_rows(name: str, doc: str | None, record: str, measure: Measure) -> None:
-    """Run one of these benchmarks, with the options of the command line."""
-    options = make_parser(doc).parse_args()
+def repeat_rows(name: str, doc: str | None, record: str, measure: Measure, options: Namespace | None = None) -> None:
+    """Run one of these benchmarks with the options of the command line. One with more options has parsed them."""
+    options = options or make_parser(doc).parse_args()
     seeds = (0,) if options.quick else (0, 1, 2)
     torch.set_num_threads(1)
     reuse_heap()  # as in a worker

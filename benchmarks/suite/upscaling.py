@@ -13,25 +13,28 @@ from support.results import must
 from benchmarks.pictures.judges import Judges
 from benchmarks.pictures.perceptual import FEDERATED, MOST_LPIPS, federate, write_parts
 from benchmarks.suite.preset_rows import repeat_rows
-from benchmarks.support.ledger import Ledger, Row, mean_of, summarise
+from benchmarks.support.ledger import Ledger, Row, make_parser, mean_of, summarise
 
 _JUDGES = Path(sys.prefix, "judges")
 
 
-def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
+def measure(
+    ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool, judges: Path = _JUDGES
+) -> tuple[list[Row], list[Row]]:
     """The rows and the targets."""
     if quick:
         return [], []
-    if not _JUDGES.is_dir():
-        raise SystemExit(
-            f"there is no {_JUDGES} with the weights of LPIPS and DISTS: run `make .venv/judges/installed`"
-        )
+    if not judges.is_dir():
+        raise SystemExit(f"there is no {judges} with the weights of LPIPS and DISTS: run `make .venv/judges/installed`")
     write_parts(work / "parts")
-    train = partial(federate, Judges(_JUDGES), work, find_weights(work, quick=False))
+    train = partial(federate, Judges(judges), work, find_weights(work, quick=False))
     variant = f"camera, {FEDERATED}"
     rows = [ledger.once({"variant": variant, "seed": seed}, partial(train, seed), needed=True) for seed in seeds]
     return summarise(rows), [must("LPIPS", mean_of(rows, variant, "lpips"), "<=", MOST_LPIPS)]
 
 
 if __name__ == "__main__":
-    repeat_rows("upscaling", __doc__, "pictures.perceptual", measure)
+    parser = make_parser(__doc__)
+    parser.add_argument("--judges", type=Path, default=_JUDGES, help="folder with the weights of LPIPS and DISTS")
+    options = parser.parse_args()
+    repeat_rows("upscaling", __doc__, "pictures.perceptual", partial(measure, judges=options.judges), options)
