@@ -2,13 +2,15 @@
 
 import json
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from support.backbones import write_tiny_resnet
 from support.cameras import iter_attempts
-from support.folders import write_folder, write_image
+from support.folders import write_folder, write_image, write_parts
 from support.offline_ray import ADDRESS, need_isolated_ray, start_cluster
 
 from neurofed.errors import StoppedError, UnfitError, UnreachableError
@@ -90,9 +92,13 @@ def test_a_users_script_trains_the_weights_of_one_machine_although_a_node_is_kil
 
 @pytest.mark.drill
 @pytest.mark.parametrize("option", OPTIONS)
-def test_each_option_alone_gives_the_weights_of_one_machine_with_and_without_a_killed_node(cluster, option):
-    check_study(cluster, [option], kills=False)
+def test_each_option_alone_gives_the_weights_of_one_machine_before_and_after_a_node_is_killed(cluster, option):
     check_study(cluster, [option], kills=True)
+
+
+@pytest.mark.drill
+def test_a_run_on_two_nodes_leaves_no_file_on_them(cluster):
+    check_study(cluster, OPTIONS, kills=False)
 
 
 def simulate(cluster, folder, *options, variables=()):
@@ -111,6 +117,20 @@ def test_the_folder_of_a_setting_and_a_chips_file_reach_the_node(shared_cluster,
     on_ray = simulate(shared_cluster, folder, *options, "--ray", "auto")
     assert describe_rounds(on_ray) == describe_rounds(here)
     assert on_ray["final"]["energy_j"] == pytest.approx(here["final"]["energy_j"])
+    await_clean_node(shared_cluster, "second")
+
+
+@pytest.mark.drill
+def test_the_clients_folders_and_a_backbone_reach_the_node(shared_cluster, folder):
+    write_parts(folder / "parts", write_image, [6, 8, 10])
+    write_tiny_resnet(folder / "tiny.safetensors")
+    options = [*TINY, "--workload", "image-classification", "--rounds", "2", "--data", "parts"]
+    settings = ("backbone=tiny.safetensors", "augment=false", "channels=32", "fit=stretch", "size=16", "batch_size=2")
+    options += [f"--set=workload.{setting}" for setting in settings]
+    on_ray = simulate(shared_cluster, folder, *options, "--ray", ADDRESS, "--run-id", "ray")
+    here = simulate(shared_cluster, folder, *options, "--processes", "1")
+    assert describe_rounds(on_ray) == describe_rounds(here)
+    assert any((folder / "runs/ray/frozen").iterdir())
     await_clean_node(shared_cluster, "second")
 
 
@@ -154,7 +174,7 @@ def test_a_node_with_another_version_is_named_and_the_run_resumes_after_its_upgr
     finally:
         shutil.rmtree(old)
     assert done.returncode == UnfitError.exit_code
-    assert "on the node 127.0.0.1, NeuroFed has the version 0.9.0, but the run needs" in done.stderr
+    assert f"on the node {socket.gethostname()}, NeuroFed has the version 0.9.0, but the run needs" in done.stderr
     resumed = simulate(shared_cluster, folder, "--resume", "r", "--ray", ADDRESS, "--json", variables=OTHER_KERNELS)
     assert len(describe_rounds(resumed)) == 2
     assert str(resumed["notes"]).count("a Ray node has the kernels") == 1

@@ -19,7 +19,7 @@ import numpy as np
 from flwr.app import RecordDict
 
 from neurofed import flower
-from neurofed.errors import NeuroFedError, RunFailedError, StorageError, UnfitError
+from neurofed.errors import RunFailedError, UnfitError
 from neurofed.simulation import pool, progress
 from neurofed.simulation.host import state_folder
 from neurofed.simulation.on_ray.actor import define_actor
@@ -169,7 +169,7 @@ class RayExecutor:
         try:
             answer = self._ray.get(reference)
         except self._ray.exceptions.RayTaskError as error:
-            raise _explain_node_error(error) from None
+            raise UnfitError(f"--ray: {error.cause}") from None  # the failure of a client is a result
         except self._ray.exceptions.RayError as error:
             self._repeat_lost(_Call(actor, attempt), error, waiting)
             return None
@@ -228,13 +228,6 @@ class RayExecutor:
         else:
             line = "waiting for Ray to start a process: `ray status` shows whether a core is free"
         sys.stderr.write(f"{line}\n")
-
-
-def _explain_node_error(error: Any) -> NeuroFedError:
-    """An error that is not the failure of a client, but of the node. `error` is Ray's wrapper."""
-    cause = error.cause
-    kind = StorageError if isinstance(cause, StorageError) else UnfitError
-    return kind(f"--ray: on the node {error.ip}, {cause}")
 
 
 def _summarize(error: Exception) -> str:
