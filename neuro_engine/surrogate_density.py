@@ -34,7 +34,9 @@ def measure_surrogate_densities(network: SpikingNetwork, inputs: Tensor) -> dict
 def _measure_density(layer: SpikingLayer, membrane: Tensor) -> float:
     assert layer.surrogate is not None
     threshold = layer.neuron.threshold if layer.threshold is None else layer.threshold.detach()
-    return sum(int(layer.surrogate.derivative(x - threshold).count_nonzero()) for x in membrane) / membrane.numel()
+    return (
+        sum(int(layer.surrogate.derivative(x - threshold).bool().count_nonzero()) for x in membrane) / membrane.numel()
+    )
 
 
 def run_without_effect(network: SpikingNetwork, inputs: Tensor) -> None:

@@ -33,12 +33,12 @@ def compile_network(name: str, module: nn.Module) -> nn.Module:
     module = copy.deepcopy(module).to(memory_format=torch.channels_last)  # type: ignore[call-overload]
     parts: list[Any] = list(module.modules())
     for part in parts:
-        if hasattr(part, "step"):
+        if type(part).__name__ in ("IAFSqueeze", "_BatchFirstLIF"):  # neurons with a short loop of their own
+            part.compile(dynamic=False)
+        elif hasattr(part, "step"):
             part.step = partial(_run_step, torch.compile(part.step, dynamic=False), part)
         elif type(part).__name__.endswith("LIFNode"):
-            part.forward = partial(_fire_flat, _fire, part)
-        elif type(part).__name__ == "IAFSqueeze":
-            part.compile(dynamic=False)
+            part.forward = partial(_fire_flat, part)
     if name not in _FIRST_SYNAPSES:
         return module
     first = module.get_submodule(_FIRST_SYNAPSES[name])
@@ -66,7 +66,7 @@ def _fire(neurons: Any, current: Tensor) -> Any:
     return neurons.multi_step_forward(current)
 
 
-def _fire_flat(fire: Callable[[Any, Tensor], Tensor], neurons: Any, current: Tensor) -> Tensor:
+def _fire_flat(neurons: Any, current: Tensor) -> Any:
     """SpikingJelly's neurons get flat maps, so that one graph serves all layers."""
     pixels = current.movedim(2, -1).contiguous()
-    return fire(neurons, pixels.flatten(1)).view(pixels.shape).movedim(-1, 2)
+    return _fire(neurons, pixels.flatten(1)).view(pixels.shape).movedim(-1, 2)

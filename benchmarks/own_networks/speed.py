@@ -57,6 +57,7 @@ def start_loops(name: str, *, compiles: bool) -> dict[str, HandLoop]:
 def time_federate(name: str, *, quick: bool) -> Row:
     """The mean of all rounds of `federate` but the first, so that those count which also describe a step."""
     loops, rounds_s = start_loops(name, compiles=not quick), list[float]()
+    arguments, began_s = draw_federation(name), time.process_time()
 
     def take_turn(_numbers: Any) -> None:
         nonlocal began_s
@@ -67,9 +68,7 @@ def time_federate(name: str, *, quick: bool) -> Row:
                     loop.run_round()
         began_s = time.process_time()
 
-    arguments = draw_federation(name)
     with tempfile.TemporaryDirectory() as folder:
-        began_s = time.process_time()
         run = neurofed.federate(*arguments, rounds=_TURN_ROUNDS if quick else 0, progress=take_turn, out=folder)
         converted = not any("was not converted" in note for note in run.report["notes"])
     round_s = statistics.mean(rounds_s[1:])

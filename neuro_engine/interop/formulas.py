@@ -126,7 +126,7 @@ class HandWrittenNeurons(nn.Module):
             currents: in float64.
             parameters: values (N,) for the terms of `list_parameters`. By default all have those of the first neuron.
         """
-        values, outputs = dict(parameters or {}), []
+        values, outputs = dict(parameters or {}), list[Tensor]()
 
         def read(term: Term) -> Tensor:
             if term in values or term.origin is None:

@@ -304,7 +304,7 @@ def _intercept_autograd_functions(handle: Callable[..., Any]) -> Iterator[None]:
     owner = threading.get_ident()
 
     def apply(kind: Any, *args: Any, **kwargs: Any) -> Any:
-        original = super(_SingleLevelFunction, kind).apply  # type: ignore[attr-defined]
+        original = super(_SingleLevelFunction, kind).apply
         return handle(kind, original, args, kwargs) if threading.get_ident() == owner else original(*args, **kwargs)
 
     with _PATCH_LOCK:

@@ -12,6 +12,8 @@ from neuro_engine.surrogate_density import measure_surrogate_densities, run_with
 from neuro_engine.trace import Engine, EngineCount, Trace
 from neurofed import metrics
 
+_MEASURED_EXAMPLES = 8
+"""Their membranes show the density of a surrogate gradient. Those of a whole batch can take longer than a step."""
 _INSPECTED_EXAMPLES = 4
 """Integer layers are slow without their kernel, and a few examples show how many spikes a non-zero input has."""
 
@@ -33,7 +35,7 @@ def compute_step_metrics(trace: Trace, group: CoreGroup, inputs: object) -> dict
         return {}
     densities, inspected = {}, None
     if isinstance(inputs, Tensor) and isinstance(group.network, SpikingNetwork):
-        part = inputs[:, : group.micro_batch] if group.micro_batch else inputs
+        part = inputs[:, : min(group.micro_batch or _MEASURED_EXAMPLES, _MEASURED_EXAMPLES)]
         with inspect_inputs(group.network) as inspected:
             densities = measure_surrogate_densities(group.network, part)
             if not inspected.layers and any(count.paper_ops is None for count in _list_multiplying(trace)):
