@@ -36,7 +36,7 @@ _SKEW: Final = (
 )
 _WITHOUT_SCORES: Final = (
     "aggregation binary_step chip_model exports inference interoperability links meter preset_step simulate "
-    "train_step video_reading"
+    "long_run train_step video_reading"
 )
 """Benchmarks of speed, cost or correctness."""
 

@@ -33,6 +33,35 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
     ),
+    "long_run": (
+        Table(
+            "Memory and sizes, MB",
+            "measured",
+            ("rounds",),
+            {
+                "added_memory_mb": "added memory",
+                "first_answer_mb": "the dashboard's first answer",
+                "report_page_mb": "the report's page",
+            },
+        ),
+        Table(
+            "Times, ms",
+            "measured",
+            ("rounds",),
+            {
+                "live_update_cpu_ms": "a round's live update, CPU",
+                "metrics_idle_ms": "/metrics, idle",
+                "metrics_while_opening_ms": "while the run is opened",
+                "metrics_while_opening_worst_ms": "the slowest of those",
+            },
+        ),
+        Table(
+            "Opening the run, s",
+            "measured",
+            ("rounds",),
+            {"opening_s": "after a restart", "opening_whole_log_s": "after an upgrade"},
+        ),
+    ),
     "continual": (
         *(
             Table(title, source, ("change", "method"), {key: ""}, across="seed")

@@ -107,7 +107,7 @@ export class Chart {
     if (kind === "edge") return { ...common, width: 1, points: { size: 3, fill: stroke } };
     if (kind === "reference") return { ...common, width: 1.25, dash, points: { show: (plot) => plot.data[0].length === 1, fill: stroke } };
     if (kind === "bars") {
-      return { ...common, width: 0, fill: stroke, points: { show: false }, paths: window.uPlot.paths.bars({ size: [0.72, 34], radius: 0.12 }) };
+      return { ...common, width: 0, fill: stroke, points: { show: false }, paths: traceBars };
     }
     return { ...common, dash, fill: kind === "area" ? faded(stroke, 0.08) : undefined, points: { size: this.rests ? 4 : 7, fill: stroke } };
   }
@@ -134,6 +134,12 @@ export class Chart {
     const { title, figures } = this.read(pointer ?? null);
     this.legend.replaceChildren(h("li", { class: "of" }, title), ...this.series.map((one, i) => h("li", { class: one.colour }, h("span", {}, one.label), h("b", {}, figures[i]))));
   }
+}
+
+/** Bars of merged rounds would be thin lines with wide gaps, so those become steps. */
+function traceBars(plot, ...rest) {
+  const [rounds] = plot.data, hasGaps = rounds.at(-1) - rounds[0] >= rounds.length, { bars, stepped } = window.uPlot.paths;
+  return (hasGaps ? stepped({ align: -1 }) : bars({ size: [0.72, 34], radius: 0.12 }))(plot, ...rest);
 }
 
 function drawPoint(ctx, x, y, tone, isHollow) {

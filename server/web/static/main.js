@@ -99,8 +99,8 @@ function drawProgress(run, rounds, done) {
   const endless = isEndless(run.standing, run.rounds_planned), planned = run.rounds_planned || rounds.length, now = rounds.at(-1);
   const steps = now && now.wall_s === null && now.workers.length
     ? now.workers.reduce((sum, part) => sum + (part.state === "done" ? 1 : part.steps ? part.step / part.steps : 0), 0) / now.workers.length : 0;
-  const count = run.figures.rounds;
-  text(at("round-words"), [inUse(run), describeRound(count, planned, endless)].filter(Boolean).join(" · "));
+  const count = run.figures.rounds, merged = rounds.findLast((round) => round.merged)?.merged;
+  text(at("round-words"), [inUse(run), describeRound(count, planned, endless), merged && `merged up to round ${merged.last_round}`].filter(Boolean).join(" · "));
   text(at("time-words"), times(run, done, planned, steps));
   const bar = at("round-bar");
   bar.className = `track thin ${run.state}`;
