@@ -41,7 +41,8 @@ _TRAINING_FILES = {"*.jpg": 60, "*.mp4": 16}
 _TEST_FILES = {"*.jpg": 200, "*.mp4": 30}
 
 
-def _unpack_photos(work: Path, *, quick: bool) -> Path:
+def unpack_photos(work: Path, *, quick: bool) -> Path:
+    """A folder with `train` and `test`. It is unpacked once."""
     folder = work / _PHOTOS
     if quick:
         for number in range(16):
@@ -53,7 +54,8 @@ def _unpack_photos(work: Path, *, quick: bool) -> Path:
     return folder
 
 
-def _select(folder: Path, pattern: str, count: int) -> list[Path]:
+def select_files(folder: Path, pattern: str, count: int) -> list[Path]:
+    """At most so many files, evenly spread over the sorted ones."""
     files = sorted(folder.rglob(pattern))
     return [files[number * len(files) // count] for number in range(count)] if len(files) > count else files
 
@@ -61,7 +63,7 @@ def _select(folder: Path, pattern: str, count: int) -> list[Path]:
 def _measure(workload: str, preset: str, source: Path, work: Path, settings: Mapping[str, str]) -> Row:
     pattern, parts = "*.mp4" if workload == "tclsta" else "*.jpg", work / workload
     if not parts.exists():
-        for number, file in enumerate(_select(source / "train", pattern, _TRAINING_FILES[pattern])):
+        for number, file in enumerate(select_files(source / "train", pattern, _TRAINING_FILES[pattern])):
             link = parts / "worker-0" / file.relative_to(source).parts[1] / f"{number}{file.suffix}"
             link.parent.mkdir(parents=True, exist_ok=True)
             link.symlink_to(file)
@@ -71,7 +73,7 @@ def _measure(workload: str, preset: str, source: Path, work: Path, settings: Map
     model = trained_model.load_from_run(preset, run.folder.parent)
     export = write_onnx(model, work / f"{preset}.onnx")
     predictor, graph = model.predictor(), Graph(export.folder / "model.onnx", threads=1)
-    files = _select(source / "test", pattern, _TEST_FILES[pattern])
+    files = select_files(source / "test", pattern, _TEST_FILES[pattern])
     differences, same, predict_s, export_s = [], [], [], []
     for file in [files[0], *files]:  # the first one warms both sides up
         began_s = time.process_time()
@@ -109,7 +111,7 @@ def main() -> None:
     torch.set_num_threads(1)
     ledger = Ledger.open(options.keep)
     with federation.open_work_folder(options.keep) as work:
-        photos = _unpack_photos(work, quick=options.quick)
+        photos = unpack_photos(work, quick=options.quick)
         clips = unpack(DIGITS if options.quick else EXERCISES, work)
         for variant, (workload, preset, _) in _VARIANTS.items():
             settings = _choose_tiny_settings(preset, work) if options.quick else {}

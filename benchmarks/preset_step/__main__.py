@@ -19,20 +19,17 @@ tiny and random.
 from __future__ import annotations
 
 import json
-import multiprocessing
-import os
 import tempfile
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from pathlib import Path
-from unittest.mock import patch
 
 from support.results import Row, finish, make_parser, must, name_processor
 
 from benchmarks.preset_step.cases import NETS, PRESET_SIZE, UNTUNED_SIZE
-from benchmarks.preset_step.measure import AVX2, AVX512, BUILDS, measure_build
+from benchmarks.preset_step.measure import measure_build
 from benchmarks.preset_step.peers import FLOAT32
-from neuro_engine.kernels import build
+from benchmarks.support.builds import AVX2, AVX512, list_levels, run_with_build
 from neurofed.revision import commit
 
 TARGETS = {
@@ -47,23 +44,11 @@ TARGETS = {
 FLOAT32_TARGETS = {"fine-tuned": 1.5, "traffic-signs": 1.3, "events": 0.8, "depthwise": 1.2}
 """The speed over the peer in float32, with the best build."""
 TWO_THREADS_TARGET = 0.8
-_LIMITED_TO_AVX2 = {"ATEN_CPU_CAPABILITY": "avx2", "ONEDNN_MAX_CPU_ISA": "AVX2", "MKL_ENABLE_INSTRUCTIONS": "AVX2"}
-
-
-def list_levels() -> list[str]:
-    """The builds of the kernels that this processor runs, best first."""
-    best = build.level()
-    if best is None:
-        raise SystemExit("there are no kernels for this processor")
-    levels = list(build.LEVELS)
-    return levels[levels.index(best) :] if best in levels else [best]
 
 
 def measure_in_process(level: str, cases: Sequence[tuple[str, str]], work: Path, *, quick: bool) -> list[Row]:
-    """Torch chooses its instructions and how its threads wait when it loads, so each build gets a process."""
-    variables = {"OMP_WAIT_POLICY": "passive", **(_LIMITED_TO_AVX2 if BUILDS[level] == AVX2 else {})}
-    with patch.dict(os.environ, variables), ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-        return pool.submit(measure_build, level, cases, work, quick=quick).result()
+    """The rows of one build."""
+    return run_with_build(level, partial(measure_build, level, cases, work, quick=quick))
 
 
 def read_other_processors(file: Path | None) -> list[Row]:

@@ -14,26 +14,18 @@ from support.results import Row
 
 from benchmarks.preset_step.cases import NETS, OURS, UNTUNED_SIZE, Contestants, Setup
 from benchmarks.preset_step.peers import Step, keeps_quality
+from benchmarks.support.builds import BUILDS
 from benchmarks.support.snn import timing
-from neuro_engine.kernels import build
 from neuro_engine.kernels.native.binding import call
 from neuro_engine.precision import LossScaler
 from neuro_engine.threads import use_threads
-from worker.memory import reuse_heap
 
-AVX512, AVX2 = "AVX-512", "AVX2"
-BUILDS = {"x86-64-v4": AVX512, "x86-64-v3": AVX2, build.ARM: "NEON"}
 _CONTROL_PRODUCTS, _CONTROL_SIDE = 16, 512
 _PROFILED_STEPS = 3
 
 
 def measure_build(level: str, cases: Sequence[tuple[str, str]], work: Path, *, quick: bool) -> list[Row]:
-    """The rows of networks and their sizes. The process must not have loaded the kernels yet."""
-    with patch.object(build, "level", return_value=level):
-        if not (origin := build.find()[1]).startswith(level):
-            raise RuntimeError(f"expected the kernels for {level}, got: {origin}")
-    use_threads(1)
-    reuse_heap()  # as in a worker, and for all contestants
+    """The rows of networks and their sizes."""
     rows = []
     for name, size in cases:
         net = NETS[name]

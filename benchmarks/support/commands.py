@@ -23,6 +23,6 @@ def empty_caches(folder: Path) -> dict[str, str]:
 def time_command(command: Sequence[Any], **options: Any) -> float:
     """The CPU seconds of a command and its children. The options are those of `subprocess.run`."""
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    subprocess.run(command, stdout=subprocess.DEVNULL, check=True, **options)
+    subprocess.run(command, check=True, **{"stdout": subprocess.DEVNULL, **options})
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime

@@ -6,7 +6,9 @@ from functools import partial
 import pytest
 from support.results import must
 
-from benchmarks import inference, train_step
+from benchmarks import train_step
+from benchmarks.inference import networks, runtimes
+from benchmarks.support.builds import list_levels
 from benchmarks.support.snn import timing
 from benchmarks.support.snn.cases import build_case, draw_case
 from benchmarks.support.snn.library_neurons import LIBRARY_NEURONS
@@ -69,7 +71,18 @@ def test_the_neurons_of_a_library_are_ours(library):
 
 
 @pytest.mark.slow
-def test_onnx_runtime_predicts_what_the_network_does():
+def test_the_runtimes_predict_what_the_network_does(tmp_path):
+    pytest.importorskip("openvino", reason="needs `make .venv/runtimes/installed`")
     case = build_case("conv3")
-    row = inference.measure_case("conv3", case.network, case.inputs, rounds=1)
-    assert row["output_error"] <= 1e-5
+    rows = networks.measure_twin(list_levels()[0], case.network, case.inputs, tmp_path)
+    errors = [row["output_error"] for row in rows if row["contestant"].endswith("float32")]
+    assert len(errors) == 2
+    assert max(errors) <= 1e-5
+
+
+def test_the_strongest_peer_is_the_fastest_that_keeps_the_quality():
+    seconds = {runtimes.OURS: 1.0, "exact": 3.0, "close": 2.0, "coarse": 0.5}
+    timings = {name: Timing([spent_s], [spent_s]) for name, spent_s in seconds.items()}
+    qualities = {"exact": {"error": 0}, "close": {"error": 1}, "coarse": {"error": 9}}
+    rows = runtimes.compare(timings, qualities, lambda row: row["error"] < 5)
+    assert [(row["contestant"], row["our_speed"]) for row in rows if row.get("is_strongest")] == [("close", 2.0)]

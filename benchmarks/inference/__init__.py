@@ -1,0 +1,1 @@
+"""The speed of predictions, compared with ONNX Runtime and OpenVINO."""
