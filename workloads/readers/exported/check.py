@@ -14,9 +14,7 @@ from typing import Any
 import numpy as np
 from PIL import Image as Pillow
 
-from workloads.readers.host import parse_json
-
-from ..host import DataError
+from ..host import DataError, parse_json
 from .classifying import Answer, classify_file
 from .graph import Graph
 from .inputs import ArrayInput, TileInput

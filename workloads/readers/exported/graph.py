@@ -8,9 +8,7 @@ from typing import Any
 import onnxruntime
 from numpy.typing import NDArray
 
-from workloads.readers.host import parse_json
-
-from ..host import DataError
+from ..host import DataError, parse_json
 from .inputs import decode_input
 
 _NUMPY_TYPES = {"float": "float32", "double": "float64"}

@@ -12,8 +12,6 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from workloads.readers.host import parse_json
-
 from ..clips.changes import ChangeReader
 from ..clips.joint import FrameReader, JointReader
 from ..clips.pairs import FileDecoder
@@ -22,7 +20,7 @@ from ..clips.windows import WindowReader
 from ..events import Sensor
 from ..events.steps import EventSampler, count_in_steps, counts_to_spikes
 from ..fit import Fit
-from ..host import DataError
+from ..host import DataError, parse_json
 from ..images import read_image
 from ..motion.change import FRAME_FORMAT
 from ..timeline import Timeline
