@@ -38,15 +38,18 @@ TARGETS = {
     (PREDICT, AVX512, f"{ONNX_RUNTIME}, {FLOAT32}"): 2.0,
     (PREDICT, AVX2, f"{OPENVINO}, {FLOAT32}"): 2.0,
 }
-"""The least speed over a peer, on both sizes."""
+"""The least speed over a peer, on both sizes. Of two forms in int8, the faster one counts."""
 
 
 def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
     """The targets."""
-    for row in rows:
-        if target := TARGETS.get((row["net"], row["build"], row["contestant"])):
-            name = f"{row['net']}, {row['size']}, {row['build']}: speed over {row['contestant']}"
-            yield must(name, row["our_speed"], ">=", target)
+    for (net, build, peer), target in TARGETS.items():
+        forms = [
+            row for row in rows if (row["net"], row["build"]) == (net, build) and row["contestant"].startswith(peer)
+        ]
+        for size in dict.fromkeys(row["size"] for row in forms):
+            speed = min(row["our_speed"] for row in forms if row["size"] == size)
+            yield must(f"{net}, {size}, {build}: speed over {peer}", speed, ">=", target)
     strongest = {row["net"]: row["our_speed"] for row in rows if row.get("is_strongest")}
     for net in filter(strongest.__contains__, networks.TARGETS):
         yield must(f"{net}: speed over the strongest peer", strongest[net], ">=", networks.TARGETS[net])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import statistics
 import sys
 import warnings
 from collections.abc import Callable, Mapping, Sequence
@@ -75,7 +76,7 @@ def compare(
 ) -> list[Row]:
     """A row for each contestant, with our speed over it. The strongest peer is the fastest that keeps the quality."""
     rows: list[Row] = [
-        {"contestant": name, "cpu_ms": timed.row()["cpu_ms"], **qualities.get(name, {})}
+        {"contestant": name, "cpu_ms": 1e3 * statistics.median(timed.cpu_s), **qualities.get(name, {})}
         for name, timed in timings.items()
     ]
     peers = [row for row in rows if row["contestant"] != OURS]
