@@ -6,7 +6,8 @@ with the batch norm, the pool and the neurons that follow it. The layer has the 
 
 - `snn.Leaky` may reset by "subtract", "zero" or "none", `snn.Alpha` by "zero", `snn.SLSTM` by "none", and the other
   neurons of snnTorch by "subtract" or "none". SpikingJelly's `v_reset` must be 0 or None.
-- A pool between a synapse and its neurons becomes a `PooledCurrent`. `calibrate` skips it, and `to_nir` refuses it.
+- A pool between a synapse and its neurons becomes a `PooledCurrent`. `calibrate` skips it, and `to_nir` refuses it
+  if it takes the maximum.
 - A synapse or a norm that is used twice shares its parameters. Neurons may not be used twice: copy them.
 - snnTorch 1.0 clears the state of an `SLSTM` at each step if its two sizes differ. The converted layer does so too.
 """
