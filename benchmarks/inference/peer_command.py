@@ -44,10 +44,7 @@ def open_graph(runtime: str, kind: str, graph: Path, shape: Sequence[int]) -> Ru
 def _read_square(file: Path, size: int) -> NDArray[np.uint8]:
     with Image.open(file) as image:
         image.draft("RGB", (size, size))
-        side = min(image.size)
-        left, top = (image.width - side) // 2, (image.height - side) // 2
-        box = left, top, left + side, top + side
-        return np.asarray(image.convert("RGB").resize((size, size), Image.Resampling.BOX, box))
+        return np.asarray(image.convert("RGB").resize((size, size), Image.Resampling.BOX))  # the preset stretches
 
 
 def main() -> None:
