@@ -122,7 +122,8 @@ TUNING: Final[Mapping[str, Tuning]] = {
         "test data", "`shipped:x4` was tuned on Set5. Nothing was tuned on the last 50 photos of BSD200."
     ),
     "interpolation": Tuning(
-        "test data", "The method was tuned on these ten images. The record `pictures` scores it on other images."
+        "test data",
+        "The method was tuned on these ten images, and its speed on others. The record `pictures` scores it on others.",
     ),
     "rare_classes": Tuning("validation data", "A third of the training images chose how strongly to balance."),
     "skew": Tuning(

@@ -168,6 +168,13 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=format_hundredths,
         ),
         Table(
+            "CPU time of one thread for each megapixel of the input, and PSNR",
+            "measured",
+            ("image", "setup"),
+            {"s_per_mp": "CPU s", "psnr": "PSNR, dB"},
+            show=format_hundredths,
+        ),
+        Table(
             "Gain of each term of the method, dB", "measured", ("term",), {"worth_db": "gain"}, show=format_hundredths
         ),
     ),
