@@ -217,6 +217,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             },
         ),
     ),
+    "simulate_ray": (
+        Table(
+            "Time of a round, s",
+            "measured",
+            ("study", "engine"),
+            {"round_wall_s": "wall time", "round_cpu_s": "CPU time", "driver_cpu_s": "CPU time of the driver"},
+        ),
+    ),
     "published": (
         Table(
             "Accuracy, mean over seeds",
