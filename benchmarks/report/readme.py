@@ -135,11 +135,17 @@ def _describe_training_speed(steps: Result) -> str:
 
 
 def _describe_prediction_speed(inference: Result) -> str:
-    speeds = [row["with_cost_over_onnx"] for row in inference["rows"]]
+    strongest = ResultRows(inference["rows"]).select(is_strongest=True)
+    imdn, default, folder, source = (
+        [row["our_speed"] for row in strongest.select(net=net).rows]
+        for net in ("IMDN", "default upscaler", "`predict`", "ResNet-18 beside its ReLU source")
+    )
     return (
-        "**Prediction is usually faster than in ONNX Runtime.** "
-        f"A [prediction](benchmarks/report.md#inference) runs at {_format_range(speeds)} times ONNX Runtime's speed on "
-        f"the same spiking network. The median is {median(speeds):.1f} {_describe_processor(inference)}."
+        "**Prediction is about as fast as in OpenVINO or ONNX Runtime.** "
+        "Against [the fastest of them that keeps the quality](benchmarks/report.md#inference), which may use int8, "
+        f"the upscaler IMDN runs at {_format_range(imdn)} times its speed, and the default upscaler at "
+        f"{_format_range(default)}. `predict` on a folder reaches {_format_range(folder)}, and one image in a "
+        f"ResNet-18 {fmean(source):.1f} {_describe_processor(inference)}."
     )
 
 
