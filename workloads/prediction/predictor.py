@@ -218,7 +218,8 @@ class Predictor:
                 extracted = self._counted.run_batch(spec.batched.extract, torch.cat(inputs, 1))
             self._counts_examples_apart = extracted is not None
         rest = replace(spec, classify=spec.batched.classify) if extracted else spec
-        examples = iter(extracted or [(x, None) for x in inputs])
+        examples: Iterator[tuple[torch.Tensor, Trace | None]]
+        examples = iter(extracted) if extracted else ((x, None) for x in inputs)
         for file, one in zip(files, read, strict=True):
             if isinstance(one, Prediction):
                 yield one
