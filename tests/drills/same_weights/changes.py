@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Callable, Mapping
+from types import ModuleType
 from typing import Any, NamedTuple
 
 import pytest
@@ -41,7 +43,30 @@ def _replace(target: str, replacement: Callable[..., Any]) -> Switch:
     return lambda patch, _: patch.setattr(target, replacement)
 
 
+def _load_released(module: str) -> ModuleType:
+    """A module of the upscalers in the newest release. It imports today's other modules."""
+    from support.releases import COMMITS, ROOT  # the release, which imports this file too, lacks it
+
+    path = f"{list(COMMITS.values())[-1]}:workloads/super_resolution/{module}.py"
+    loaded = ModuleType(module)
+    exec(subprocess.check_output(["git", "show", path], cwd=ROOT), vars(loaded))
+    return loaded
+
+
+def _update_upscalers_as_released(patch: pytest.MonkeyPatch, _checks: Any) -> None:
+    """The release's Muon also gets no centred gradients, because it is another class."""
+    upscalers = "workloads.super_resolution"
+    hold = _load_released("integer/graph").GraphConv.hold_for_each_tap
+    patch.setattr(f"{upscalers}.integer.graph.GraphConv.hold_for_each_tap", hold, raising=False)
+    patch.setattr(f"{upscalers}.integer.imdn.ConvertedConv", _load_released("integer/imdn").ConvertedConv)
+    patch.setattr(f"{upscalers}.esrgan.model.SpikingEsrgan", _load_released("esrgan/model").SpikingEsrgan)
+    patch.setattr(f"{upscalers}.common.base_task.Muon", _load_released("common/muon").Muon)
+
+
 CHANGES = {
+    "the order of sums in the upscalers' update, and their centred gradients": Change(
+        lambda row, _: row["workload"] == "super-resolution", _update_upscalers_as_released
+    ),
     "balancing uneven classes": Change(lambda _, notes: "balances the classes" in notes, _set(class_sizes="even")),
     "counting the classes under dp-examples": Change(
         lambda row, _: row["privacy"] == "dp-examples",
