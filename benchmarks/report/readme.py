@@ -125,12 +125,16 @@ def _describe_head_refit(benchmarks: Benchmarks) -> str:
 
 
 def _describe_training_speed(steps: Result) -> str:
-    peers = ResultRows(steps["rows"]).select(contestant="torch").rows
-    speeds = [row["our_speed"] for row in peers if row["net"] != "depthwise"]  # that network is no preset
+    peers = ResultRows(steps["rows"]).select(is_strongest=True, size="preset's size")
+    wide, narrow = (
+        [row["our_speed"] for row in peers.select(build=build).rows if row["net"] != "depthwise"]  # that is no preset
+        for build in ("AVX-512", "AVX2")
+    )
     return (
         "**The emulation is about as fast as plain PyTorch.** "
-        f"A [training step](benchmarks/report.md#preset_step) runs at {_format_range(speeds)} times the speed of the "
-        f"ReLU network in PyTorch. The median is {median(speeds):.1f} {_describe_processor(steps)}."
+        f"A [training step](benchmarks/report.md#preset_step) runs at {_format_range(wide)} times the speed of the "
+        f"ReLU network in PyTorch with bfloat16, with a median of {median(wide):.1f}. With only AVX2, PyTorch needs "
+        f"float32, and {len(narrow)} of these presets reach {_format_range(narrow)} {_describe_processor(steps)}."
     )
 
 

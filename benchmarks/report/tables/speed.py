@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from benchmarks.report.result_table import Table, format_hundredths, format_whole
+from benchmarks.report.result_table import Rows, Table, format_hundredths, format_whole
+
+
+def _sort_by_net(rows: Rows) -> Rows:
+    return sorted(rows, key=lambda row: (row["processor"], row["net"], row["size"]))
+
 
 TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "train_step": (
@@ -33,20 +38,36 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
     ),
     "preset_step": (
         Table(
-            "Speed of a training step relative to torch, higher is faster: median",
+            "Speed of a training step relative to the strongest peer, higher is faster: median",
             "measured",
-            ("net",),
+            ("processor", "net", "size"),
             {"our_speed": ""},
-            "processor",
-            only={"contestant": "torch"},
+            "build",
+            only={"is_strongest": True},
             show=format_hundredths,
+            derive=_sort_by_net,
         ),
-        Table("CPU time of a step, ms: median", "measured", ("processor", "net"), {"cpu_ms": ""}, "contestant"),
+        Table(
+            "CPU time of a step at the preset's size, ms: median",
+            "measured",
+            ("processor", "build", "net"),
+            {"cpu_ms": ""},
+            "contestant",
+            only={"size": "preset's size"},
+        ),
+        Table(
+            "Quality of the peer in bfloat16, compared with float32",
+            "measured",
+            ("processor", "net"),
+            {"loss_error": "relative error of the loss", "gradient_cosine": "cosine of the gradients"},
+            only={"size": "preset's size", "contestant": "torch, bfloat16"},
+        ),
         Table(
             "Shares of our step's CPU time",
             "measured",
-            ("processor", "net"),
+            ("processor", "build", "net"),
             {"kernels_share": "kernels", "update_share": "optimizer", "other_share": "loss, autograd and Python"},
+            only={"size": "preset's size"},
             show=format_hundredths,
         ),
         Table(
