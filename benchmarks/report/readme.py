@@ -30,6 +30,7 @@ def render_results(results: Mapping[str, Result]) -> str:
         _describe_accuracy(benchmarks),
         _describe_energy(benchmarks),
         _describe_head_refit(benchmarks),
+        _describe_own_networks(results["own_networks"]),
         _describe_training_speed(results["preset_step"]),
         _describe_prediction_speed(results["inference"]),
     ]
@@ -121,6 +122,18 @@ def _describe_head_refit(benchmarks: Benchmarks) -> str:
         f"With 8000 images of CIFAR-10 and two classes per worker, it raises the accuracy of FedAvg from {before} to "
         f"{after}. An even split gives {_get_text(even.average())}, and the refit without any training "
         f"{_get_text(runs.select(variant='round 0').average())} (measured)."
+    )
+
+
+def _describe_own_networks(result: Result) -> str:
+    networks = ResultRows(result["rows"]).select(part="speed")
+    fast, slow = ([row["over_hand"] for row in networks.select(converted=flag).rows] for flag in (True, False))
+    return (
+        "**Your own spiking network usually trains faster than in your own loop.** "
+        f"Of {len(networks.rows)} [networks in the styles of tutorials and papers]"
+        f"(docs/reference/own-workloads.md#speed), the {len(fast)} that NeuroFed converts run at {_format_range(fast)} "
+        f"times the speed of a hand-written FedAvg loop, and the others at {_format_range(slow)} times "
+        f"{_describe_processor(result)}."
     )
 
 

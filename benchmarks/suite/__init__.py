@@ -7,4 +7,6 @@ WHOLE: Final = ("main_job", "paper_chip", "preset_step", "binary_step", "inferen
 PRESETS: Final = ("suite.video", "suite.captions", "suite.images", "suite.skew", "suite.upscaling")
 """These keep their finished rows. All but `suite.skew` repeat only NeuroFed's own rows of a record, and README and
 manual show them beside the record's baselines."""
-SUITE: Final = (*WHOLE, *PRESETS)
+RESUMED: Final = ("own_networks", *PRESETS)
+"""Benchmarks that take `--keep`, and continue after their last finished row."""
+SUITE: Final = (*WHOLE, *RESUMED)

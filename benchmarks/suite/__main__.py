@@ -17,7 +17,7 @@ from pathlib import Path
 
 from support.results import name_processor
 
-from benchmarks.suite import PRESETS, SUITE
+from benchmarks.suite import RESUMED, SUITE
 from neurofed.revision import commit
 from neurofed.storage.files import write_atomically
 from neurofed.storage.modes import PUBLIC
@@ -41,7 +41,7 @@ def _run_benchmark(name: str, work: Path, *, quick: bool) -> bool:
     folder = work / name
     folder.mkdir(parents=True, exist_ok=True)
     command = [sys.executable, "-m", f"benchmarks.{name}", "--json", str(folder / "result.json")]
-    if name in PRESETS:
+    if name in RESUMED:
         command += ["--keep", str(folder / "rows.json")]
     if quick:
         command.append("--quick")

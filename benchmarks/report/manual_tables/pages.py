@@ -9,7 +9,7 @@ from typing import Final
 
 from benchmarks.report import writer
 from benchmarks.report.current_rows import merge_results
-from benchmarks.report.manual_tables import images, links, papers, scale, skew, super_resolution, videos
+from benchmarks.report.manual_tables import images, links, own_networks, papers, scale, skew, super_resolution, videos
 from benchmarks.report.manual_tables.grid import Benchmarks, ResultRows, ResultTable
 
 DOCS: Final = writer.HERE.parent / "docs"
@@ -25,6 +25,7 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "links": links.tabulate_links,
     "client-cost": scale.tabulate_client_cost,
     "million-clients": scale.tabulate_million_clients,
+    "own-networks": own_networks.tabulate_own_networks,
     "skew": skew.tabulate_skew,
     "perceptual": super_resolution.tabulate_perceptual,
     "denoise": super_resolution.tabulate_denoising,

@@ -139,6 +139,28 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=format_hundredths,
         ),
     ),
+    "own_networks": (
+        Table(
+            "CPU time of a round, and speed of `federate` relative to a hand-written FedAvg loop",
+            "measured",
+            ("variant", "part"),
+            {
+                "round_s": "NeuroFed, s",
+                "hand_s": "plain loop, s",
+                "compiled_s": "compiled loop, s",
+                "over_hand": "speed over the plain loop",
+                "over_compiled": "speed over the compiled loop",
+                "start_s": "trial and conversion, s",
+            },
+            show=format_hundredths,
+        ),
+        Table(
+            "Accuracy of a hand-written network on MNIST's rows, after ten rounds",
+            "measured",
+            ("seed",),
+            {"accuracy": "converted, in `federate`", "hand_accuracy": "the original, in the plain loop"},
+        ),
+    ),
     "video_reading": (
         Table("CPU s", "measured", ("clip",), {"ours_s": "NeuroFed", "pyav_s": "PyAV", "ratio": "median ratio"}),
         Table("Decoded frames", "counted", ("preset",), {"first_run": "first run", "second_run": "second run"}),
