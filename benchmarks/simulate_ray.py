@@ -137,7 +137,7 @@ class Training:
 def compare(study: Study, cluster: RayCluster) -> dict[str, dict[str, Any]]:
     """The row of each engine."""
     turns: dict[str, list[dict[str, float]]] = {}
-    models = {}
+    models: dict[str, Any] = {}
     for group in study.groups:
         with contextlib.ExitStack() as stack:
             trainings = {}

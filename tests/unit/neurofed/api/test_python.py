@@ -37,7 +37,7 @@ def test_every_public_name_is_there_and_listed() -> None:
 def test_arguments_are_the_options_of_the_command_with_its_defaults() -> None:
     options = command.make_context("run", []).params
     arguments = {*inspect.signature(neurofed.run).parameters, *MoreOptions.__annotations__}
-    of_simulator = {"per_round", "client_dropout", "deadline_s", "population"}
+    of_simulator = {"per_round", "client_dropout", "deadline_s", "population", "ray"}
     assert options.keys() - {"run_file", "listen", "as_json"} == arguments - {"options", "progress"} - of_simulator
     asked = {field.name: options[field.name] for field in RunSpec.DESCRIPTOR.fields if field.name in options}
     (asked["seed"],) = asked["seed"]  # the command takes a list of seeds

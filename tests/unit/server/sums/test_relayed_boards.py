@@ -66,7 +66,7 @@ class StandingRun:
     """The top aggregator, which restarts before each burst."""
 
     def __init__(self, top):
-        top.relay._begin_run("run", RUN)
+        top.relay._begin_run("run", RUN, 0.0)
         self.runner = Mock(run=RUN, pool=top.relay._strategy.create_pool(top), config=spec.to_run_config(RUN))
         collector = collection.create_collector(RUN, self.runner.pool)
         self.add_up(collector, MODEL, 1)
@@ -158,7 +158,7 @@ def test_an_invalid_list_of_boards_is_refused(boards):
 def test_a_repeated_step_is_opened_only_with_all_boards_of_the_first(depth):
     boards = create_relay(4)
     top = create_top(boards, depth) if depth else boards
-    top.relay._begin_run("run", RUN)
+    top.relay._begin_run("run", RUN, 0.0)
     collector = collection.create_collector(RUN, top.relay._strategy.create_pool(top))
 
     def collect(step, **entries):
