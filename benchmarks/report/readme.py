@@ -27,10 +27,10 @@ def render_results(results: Mapping[str, Result]) -> str:
     benchmarks = {name: ResultRows(result["rows"]) for name, result in results.items()}
     table = [_HEAD, ["---"] * len(_HEAD), *_list_rows(benchmarks)]
     findings = [
+        _describe_own_networks(results["own_networks"]),
         _describe_accuracy(benchmarks),
         _describe_energy(benchmarks),
         _describe_head_refit(benchmarks),
-        _describe_own_networks(results["own_networks"]),
         _describe_training_speed(results["preset_step"]),
         _describe_prediction_speed(results["inference"]),
     ]

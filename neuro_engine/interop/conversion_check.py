@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -90,7 +91,7 @@ class ConversionCheck:
             output.backward(direction)
             self._run_network().backward(direction)
         if changed := sorted(name for name, count in _list_counters(module).items() if counters.get(name) != count):
-            raise ValueError(f"it counts its calls in {changed[0]}, so later ones may differ: remove this counter")
+            raise ValueError(f"each call changes {changed[0]}, so later ones may differ: keep it constant")
         if masks.drawn != sum(our_masks):
             raise ValueError(
                 "the converted network would draw other dropout masks; apply each dropout once in each time step, to a "
@@ -156,12 +157,14 @@ def _count_mask(dropout: nn.Module, x: Tensor) -> int:
     return (x if isinstance(dropout, StepDropout) else x[0]).numel()
 
 
-def _list_counters(module: nn.Module) -> dict[str, int]:
-    """The whole numbers among the attributes. Hand-written neurons may change their surrogate by such a number."""
+def _list_counters(module: nn.Module) -> dict[str, float]:
+    """The plain numbers and the integer buffers. Hand-written neurons may change their constants by such a number."""
     if any(map(is_library_neuron, module.modules())):
         return {}
     attributes = ((f"{name}.{key}", x) for name, part in module.named_modules() for key, x in vars(part).items())
-    return {name.lstrip("."): x for name, x in attributes if type(x) is int}
+    numbers = {name.lstrip("."): x for name, x in attributes if type(x) in (int, float) and not math.isnan(x)}
+    buffers = ((name, x) for name, x in module.named_buffers() if not name.endswith("num_batches_tracked"))
+    return numbers | {name: int(x) for name, x in buffers if x.numel() == 1 and not x.is_floating_point()}
 
 
 def _cast_inputs(dtype: torch.dtype, _module: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:

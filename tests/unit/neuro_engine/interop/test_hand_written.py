@@ -235,7 +235,22 @@ def test_neurons_that_change_after_many_calls_are_not_converted():
             self.neurons = hard if self.calls < 1000 else no_reset
             return super().forward(x)
 
-    assert "counts its calls in calls" in adapt(Annealed, hard).note
+    assert "each call changes calls" in adapt(Annealed, hard).note
+
+
+@pytest.mark.parametrize("start", [0.0, torch.tensor(0)], ids=["a float", "a buffer"])
+def test_a_schedule_that_advances_with_each_call_prevents_the_conversion(start):
+    class Scheduled(Network):
+        def __init__(self):
+            super().__init__(hard)
+            self.progress = nn.Buffer(start.clone()) if torch.is_tensor(start) else start
+
+        def forward(self, x):
+            self.progress += 1
+            self.neurons = hard if self.progress < 1000 else no_reset
+            return super().forward(x)
+
+    assert isinstance(adapt(Scheduled).network, OwnForwardNetwork)
 
 
 def test_the_check_catches_a_wrong_guess():
