@@ -34,6 +34,14 @@ def node(tmp_path):
     return tmp_path / "node"
 
 
+def describe_tree(folder):
+    """Each file system lists the subfolders in an order of its own."""
+    tree = walk_folder(folder)
+    for names in tree.subfolders.values():
+        names.sort()
+    return tree
+
+
 def deliver(pieces, label, stores):
     """The processes of a node ask in turn. Returns the pieces that were sent."""
     sent = []
@@ -44,7 +52,7 @@ def deliver(pieces, label, stores):
 
 
 def test_a_copy_has_the_files_and_links_of_the_folder_and_nothing_beside_it(data, node, tmp_path):
-    parcel, tree = Parcel(data), walk_folder(data)
+    parcel, tree = Parcel(data), describe_tree(data)
     contents = {name: (data / name).read_bytes() for name in (*tree.files, ".options")}
     pieces = [parcel.read_piece(number) for number in range(parcel.label.pieces)]
     assert max(sum(len(content) for _, content in piece) for piece in pieces) == 3000
@@ -52,7 +60,7 @@ def test_a_copy_has_the_files_and_links_of_the_folder_and_nothing_beside_it(data
     stores = [ParcelStore(node), ParcelStore(node)]
     assert deliver(pieces, parcel.label, stores) == list(range(len(pieces)))
     copy = stores[0].find(parcel.label)
-    assert (copy.name, copy.is_relative_to(node), walk_folder(copy)) == ("worker-0", True, tree)
+    assert (copy.name, copy.is_relative_to(node), describe_tree(copy)) == ("worker-0", True, tree)
     assert {name: (copy / name).read_bytes() for name in contents} == contents
     assert not list(node.rglob("secret.txt"))
 
