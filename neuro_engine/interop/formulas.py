@@ -12,6 +12,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.interop.convert_neurons import ConvertedNeurons
 from neuro_engine.interop.recorded_graph import TensorOrigin, TimeLayout
 
@@ -87,6 +88,7 @@ def list_terms(last: Term, known: Container[Term]) -> list[Term]:
     return [term for term in ordered if term not in known]
 
 
+@mark_engine_module
 class HandWrittenNeurons(nn.Module):
     """The terms from a layer's current to the outputs of its neurons.
 

@@ -8,6 +8,7 @@ from typing import Any, cast
 
 from torch import Tensor, nn
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.interop.convert_layers import PooledCurrent
 from neuro_engine.interop.nir_neuron import Population
 from neuro_engine.layers import (
@@ -77,6 +78,7 @@ def _list_values(layer: nn.Module, x: Tensor | None) -> Any:
     return (x.squeeze(-2) if isinstance(layer, SpikingConv1d) and x.dim() > 1 else x).tolist()
 
 
+@mark_engine_module
 class Pool1d(nn.Module):
     """The two operations that the converter makes of a pool along one axis: `unfold`, and then `max` or `mean`."""
 
