@@ -25,12 +25,15 @@ from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option
 from neurofed.errors import ConfigError, DataError
 from neurofed.system.progress import show_share_done
+from neurofed.transport import heap
 from neurofed.version import __version__
 
 if TYPE_CHECKING:
     from workloads.progress import Progress
 
 _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
+_TILE_BYTES = 32 << 20
+"""Each tile needs arrays of up to this size. New pages for them would take a quarter of its time."""
 
 
 @click.command()
@@ -113,6 +116,7 @@ def upscale(
     jobs = list_jobs(images, output, model.scale, file_format or "")
     if onnx:
         _export(model, onnx, run_id, model_name, out)
+    heap.retain_freed_memory(_TILE_BYTES, 2 * _TILE_BYTES)
     _print_results((upscale_one(model, job, _show_progress, overwrite=overwrite) for job in jobs), len(jobs))
 
 

@@ -5,6 +5,8 @@ JPEG and blur empty the highest bands of frequencies, and noise fills them. Spik
 
 from __future__ import annotations
 
+import functools
+
 import torch
 import torch.nn.functional as F
 from torch import Tensor
@@ -24,6 +26,7 @@ _MIXING = (4.0, -4.0, 0.0, 0.0), (0.0, 1.5, 0.0, 0.0), (0.0, -0.5, 2.5, 0.0), (0
 quickly beside its many other inputs."""
 
 
+@functools.cache
 def build_band_filters() -> Tensor:
     """Filters (4 `BANDS`, 3, 5, 5) on RGB. The energy of a band is the mean square of the results of four of them."""
     high, all_pass = torch.tensor([[1.0, -4.0, 6.0, -4.0, 1.0], [0.0, 0.0, 16.0, 0.0, 0.0]]) / 16
@@ -48,7 +51,8 @@ def measure_bands(y: Tensor) -> Tensor:
 def measure_pixel_bands(image: Tensor) -> Tensor:
     """The same around each pixel of an image (B, 3, h, w) from -1 to 1."""
     colours = F.pad(image, (2, 2, 2, 2), mode="replicate")
-    energy = F.conv2d(colours, build_band_filters().to(image)).square().unflatten(1, (BANDS, -1)).mean(2)
+    squares = F.conv2d(colours, build_band_filters().to(image)).square().unflatten(1, (BANDS, -1)).unbind(2)
+    energy = functools.reduce(torch.add, squares) / len(squares)  # `mean` is slow along so short an axis
     levels = (local_mean(energy) + ENERGY_FLOOR).log()
     levels = local_mean(local_mean(levels, 1, WINDOW), WINDOW, 1)
     weight, bias = build_level_mixing()

@@ -18,6 +18,7 @@ import numpy.typing as npt
 import torch
 from torch import Tensor
 
+from neuro_engine.kernels import buffers
 from neurofed.system.memory import reserve_memory
 from workloads.data import image_files
 from workloads.data.image_origin import ImageOrigin
@@ -61,7 +62,8 @@ class _Tiling(ABC):
 
     def __call__(self, low: Image) -> npt.NDArray[np.float32]:
         """Enlarge an image (h, w, 3) of 8 bits. In the result white is 255; it is neither rounded nor clipped."""
-        result = np.empty((self.factor * low.shape[0], self.factor * low.shape[1], 3), np.float32)
+        shape = self.factor * low.shape[0], self.factor * low.shape[1], 3
+        result: npt.NDArray[np.float32] = buffers.empty(shape, torch.float32).numpy()
         for top, left, pixels in self.iter_tiles(low):
             result[top : top + pixels.shape[0], left : left + pixels.shape[1]] = pixels
         return result

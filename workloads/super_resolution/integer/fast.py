@@ -70,8 +70,9 @@ class FastUpscaler(IntegerUpscaler):
 
     def encode_input(self, low: Tensor) -> tuple[Tensor, Tensor]:
         """The input of the core group for pixels (B, 3, h, w), and the factor on its output."""
-        mean = local_mean(low)
-        detail = low - mean
+        planes = low.contiguous()
+        mean = local_mean(planes)
+        detail = planes - mean
         contrast = local_contrast(detail)
         floored = contrast + CONTRAST_FLOOR
         inputs = [

@@ -21,6 +21,9 @@ from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import MID_GREY, to_pixels
 from workloads.super_resolution.photos.resize import enlarge
 
+_CACHED_ROWS = 8
+"""So many rows of a tile's blocks stay in the core's cache."""
+
 
 @mark_workload_module
 class IntegerUpscaler(SpikingNetwork):
@@ -68,29 +71,37 @@ class IntegerUpscaler(SpikingNetwork):
     def _enlarge_tile(self, low: Image) -> npt.NDArray[np.float32]:
         padding, (rows, columns) = self.edge_padding, low.shape[:2]
         padded = F.pad(to_pixels(low), (padding,) * 4, mode="replicate") if padding else to_pixels(low)
-        blocks = self(padded[None])[0, :, padding : padding + rows].movedim(0, 2)
-        order = _order_pixels(columns, padding, self.scale)
-        large = blocks.flatten(1).index_select(1, order).view(self.scale * rows, self.scale * columns, 3)
-        pixels: npt.NDArray[np.float32] = large.add_(1).mul_(MID_GREY).numpy()
-        return pixels
+        pixels = _convert_to_image(self(padded[None])[0], self.scale)
+        border = self.scale * padding
+        return pixels[border : border + self.scale * rows, border : border + self.scale * columns]
+
+
+def _convert_to_image(blocks: Tensor, scale: int) -> npt.NDArray[np.float32]:
+    """Turn blocks (3 scale^2, h, w) into an image with white at 255, in their own memory, because it is large."""
+    _, rows, columns = blocks.shape
+    lines, order = blocks.movedim(0, 2).contiguous().flatten(1), _order_pixels(columns, scale)
+    for some in lines.split(_CACHED_ROWS):
+        torch.mul(some.index_select(1, order).add_(1), MID_GREY, out=some)
+    image: npt.NDArray[np.float32] = lines.view(scale * rows, scale * columns, 3).numpy()
+    return image
 
 
 @functools.lru_cache(maxsize=4)
-def _order_pixels(columns: int, padding: int, scale: int) -> Tensor:
-    """Where a padded row of blocks has each value of its rows of pixels. `pixel_shuffle` is slow on whole images."""
-    places = torch.arange((columns + 2 * padding) * 3 * scale**2).view(1, -1, 3 * scale**2)
-    return F.pixel_shuffle(places[:, padding : padding + columns].movedim(2, 0), scale).movedim(0, 2).flatten()
+def _order_pixels(columns: int, scale: int) -> Tensor:
+    """Where a row of blocks has each value of its rows of pixels. `pixel_shuffle` is slow on whole images."""
+    places = torch.arange(columns * 3 * scale**2, dtype=torch.int32).view(1, columns, -1)
+    return F.pixel_shuffle(places.movedim(2, 0), scale).movedim(0, 2).flatten()
 
 
 def enlarge_bicubically(low: Tensor, scale: int) -> Tensor:
     """The blocks (B, 3 scale^2, h, w) of the bicubic result for pixels (B, 3, h, w)."""
     padded = F.pad(low, (2, 2, 2, 2), mode="replicate").contiguous(memory_format=torch.channels_last)
-    return F.conv2d(padded, build_bicubic_filters(scale).to(low))
+    return F.conv2d(padded, build_bicubic_filters(scale).to(low), groups=3)
 
 
 @functools.cache
 def build_bicubic_filters(scale: int) -> Tensor:
-    """The filters (3 scale^2, 3, 5, 5) of `enlarge_bicubically`."""
+    """The filters (3 scale^2, 1, 5, 5) of `enlarge_bicubically`, in a group for each colour."""
     block = slice(2 * scale, 3 * scale)
     taps = enlarge(np.eye(25).reshape(5, 5, 25), scale)[block, block].reshape(scale**2, 25)
-    return torch.from_numpy(np.kron(np.eye(3), taps)).float().view(-1, 3, 5, 5)
+    return torch.from_numpy(np.tile(taps, (3, 1))).float().view(-1, 1, 5, 5)

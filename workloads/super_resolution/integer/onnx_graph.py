@@ -38,7 +38,7 @@ def add_network(g: GraphBuilder, network: IntegerUpscaler, low: str) -> str:
 
 
 def _add_bicubic(g: GraphBuilder, low: str, scale: int) -> str:
-    return g("Conv", g("Pad", low, [0, 0, 2, 2] * 2, mode="edge"), build_bicubic_filters(scale))
+    return g("Conv", g("Pad", low, [0, 0, 2, 2] * 2, mode="edge"), build_bicubic_filters(scale), group=3)
 
 
 def add_graph(g: GraphBuilder, graph: ConvGraph, x: str) -> str:
