@@ -2,8 +2,12 @@
 
 Quality is measured as in `pictures.shipped`. The fast networks were trained once; the seeds are those of the noise.
 Neither Set5 nor the last 50 photos of BSD200 chose anything of them.
-IMDN's peer is its source in ONNX Runtime, quantised by `onnx_peers.py`. It gets the whole image, while ours is cut
-into tiles with margins if it is large. NTIRE's size is 256 x 256.
+
+The integer kernel rounds the weights for Winograd's F(4x4, 3x3). Its loss is measured against the same network on the
+float engines, with the stored weights in float32.
+
+`benchmarks.inference` times IMDN on images of one tile. Here it is cut into tiles with margins, while its peer gets
+the whole image. The peer is its source in ONNX Runtime, quantised by `onnx_peers.py`.
 
 python -m benchmarks.pictures.integer [--picture FILE] [--quick] [--json FILE] [--keep FILE]
 """
@@ -17,9 +21,10 @@ from functools import partial
 from pathlib import Path
 
 import torch
-from support.imdn_source import SourceImdn, find_weights
+from support import esrgan_source, imdn_source
 from support.places import data_folder
 from support.results import finish, must
+from torch.nn.modules.module import register_module_forward_hook
 
 from benchmarks.pictures import shipped
 from benchmarks.pictures.shipped import DEGRADATIONS, NOISY_JPEG, measure_quality
@@ -29,7 +34,7 @@ from neuro_engine.chip import Chip
 from workloads.prediction.chip_cost import prediction_cost
 from workloads.prediction.counted_network import CountedNetwork
 from workloads.readers.images import read_image
-from workloads.super_resolution.common.inference import PixelEnlarger
+from workloads.super_resolution.common.inference import Enlarger, PixelEnlarger
 from workloads.super_resolution.common.pretrained import FAST_NETWORKS, STUDENTS
 from workloads.super_resolution.loading import load_network
 from workloads.super_resolution.photos.images import Image, generate_leaves, iter_folder_recursively
@@ -37,6 +42,7 @@ from workloads.super_resolution.photos.resize import shrink
 
 _CHIPS = ("core20_28nm", "core32_28nm")
 _ENERGY_PHOTOS = 5
+_MAX_ROUNDING_LOSS_DB = 0.02
 _COMMAND = "upscale of one megapixel"
 
 
@@ -53,7 +59,7 @@ def time_imdn(weights: Path, photos: Sequence[Image], size: tuple[int, int], rou
     from benchmarks.support.onnx_peers import open_peers
 
     low = read_image(shipped.write_mosaic(folder / "timed.jpg", photos, size))
-    peers = open_peers(SourceImdn(weights), [_to_source_input(low).contiguous()], folder)
+    peers = open_peers(imdn_source.SourceImdn(weights), [_to_source_input(low).contiguous()], folder)
     del peers["float32"]
     ours = partial(load_network(str(weights)).build_enlarger(), low)
     timings = timing.time_in_turns({"ours": ours, **peers}, rounds=rounds, passes=1)
@@ -61,6 +67,14 @@ def time_imdn(weights: Path, photos: Sequence[Image], size: tuple[int, int], rou
     best = min(peers, key=medians_s.__getitem__)
     speedup = timing.ratio(timings[best], timings["ours"])
     return {"ours_s": medians_s["ours"], "peer_s": medians_s[best], "speedup": speedup}
+
+
+def measure_rounding(enlarger: Enlarger, photos: Sequence[Image]) -> Row:
+    """`measure_quality` on clean photos, and the PSNR that the integer kernel loses against the float engines."""
+    row = measure_quality(enlarger, photos, "clean", 0)
+    with register_module_forward_hook(lambda *_: None):  # with a hook, the layers run one by one on the float engines
+        float_db = measure_quality(enlarger, photos, "clean", 0)["psnr_db"]
+    return row | {"rounding_loss_db": float_db - row["psnr_db"]}
 
 
 def _to_source_input(low: Image) -> torch.Tensor:
@@ -81,17 +95,21 @@ def model_energy(name: str, photos: Sequence[Image]) -> Row:
 
 
 def measure_networks(
-    ledger: Ledger, weights: Path, set5: Sequence[Image], photos: Sequence[Image], seeds: Sequence[int]
+    ledger: Ledger, weights: Path, esrgan: Path, set5: Sequence[Image], photos: Sequence[Image], seeds: Sequence[int]
 ) -> None:
-    """Add the rows of quality and energy."""
+    """Add the rows of quality and energy. `weights` are those of IMDN."""
     names = {"fast x4": FAST_NETWORKS[4], "fast x2": FAST_NETWORKS[2], "IMDN": str(weights)}
-    for title, name in names.items():
-        measure = partial(measure_quality, load_network(name).build_enlarger())
-        ledger.once({"variant": f"{title}, Set5, clean", "seed": 0}, partial(measure, set5, "clean", 0))
-        for kind in ("clean", NOISY_JPEG) if title == "IMDN" else DEGRADATIONS:
+    noisy = [kind for kind in DEGRADATIONS if kind != "clean"]
+    degradations = {"fast x4": noisy, "fast x2": noisy, "IMDN": [NOISY_JPEG]}
+    for title, name in (names | {"Real-ESRGAN": str(esrgan)}).items():
+        enlarger = load_network(name).build_enlarger()
+        for data, images in (("Set5", set5), ("BSD", photos)):
+            ledger.once({"variant": f"{title}, {data}, clean", "seed": 0}, partial(measure_rounding, enlarger, images))
+        for kind in degradations.get(title, ()):
             for seed in seeds if (title, kind) == ("fast x4", NOISY_JPEG) else seeds[:1]:
-                ledger.once({"variant": f"{title}, BSD, {kind}", "seed": seed}, partial(measure, photos, kind, seed))
-    source = SourceImdn(weights)
+                measure = partial(measure_quality, enlarger, photos, kind, seed)
+                ledger.once({"variant": f"{title}, BSD, {kind}", "seed": seed}, measure)
+    source = imdn_source.SourceImdn(weights)
     whole = PixelEnlarger(lambda low: 255 * source(_to_source_input(low))[0].movedim(0, 2).numpy(), 4, 4096, 0)
     key = {"variant": "IMDN without spikes, Set5, clean", "seed": 0}
     ledger.once(key, partial(measure_quality, whole, set5, "clean", 0))
@@ -103,10 +121,12 @@ def check_targets(rows: Sequence[Row]) -> list[Row]:
     """The targets."""
     mean = partial(mean_of, rows)
     timed = [row for row in rows if "int8" in row["variant"]]
+    rounding_loss_db = max(row["rounding_loss_db"] for row in rows if "rounding_loss_db" in row)
     return [
         must("fast network, Set5 x4, dB", mean("fast x4, Set5, clean", "psnr_db"), ">=", 30.95),
         must("its gain on noisy JPEGs over bicubic, dB", mean(f"fast x4, BSD, {NOISY_JPEG}", "gain_db"), ">=", 0.32),
         must(f"{_COMMAND}: peak memory, MB", mean(_COMMAND, "peak_mb"), "<=", 500),
+        must("largest loss of the integer kernel, dB", rounding_loss_db, "<=", _MAX_ROUNDING_LOSS_DB),
         *(must(f"{row['variant']}: speed", row["speedup"], ">=", 1) for row in timed),
     ]
 
@@ -121,19 +141,19 @@ def main() -> None:
     seeds: Sequence[int]
     if given.quick:
         set5 = photos = [generate_leaves(0, 0, 64)]
-        seeds, side, sizes = shipped.SEEDS[:1], 32, {(32, 32): 1}
+        seeds, side, size = shipped.SEEDS[:1], 32, (32, 32)
     else:
         set5 = list(iter_folder_recursively(data_folder() / "sr" / "Set5"))
         photos = shipped.read_held_out_photos()
-        seeds, side, sizes = shipped.SEEDS, 1000, {(256, 256): 9, (640, 480): 3}
+        seeds, side, size = shipped.SEEDS, 1000, (640, 480)
     with tempfile.TemporaryDirectory() as work:
         # This comes first, because the peak memory of a child is at least that of its parent.
         ledger.once({"variant": _COMMAND, "seed": 0}, partial(time_command, photos, side, len(seeds), Path(work)))
-        weights = find_weights(Path(work), quick=given.quick)
-        for size, rounds in sizes.items():
-            key = {"variant": f"IMDN on {size[0]}x{size[1]} pixels, beside int8", "seed": 0}
-            ledger.once(key, partial(time_imdn, weights, photos, size, rounds, Path(work)))
-        measure_networks(ledger, weights, set5, photos, seeds)
+        weights = imdn_source.find_weights(Path(work), quick=given.quick)
+        key = {"variant": f"IMDN on {size[0]}x{size[1]} pixels, beside int8", "seed": 0}
+        ledger.once(key, partial(time_imdn, weights, photos, size, len(seeds), Path(work)))
+        esrgan = esrgan_source.find_weights(Path(work), quick=given.quick)
+        measure_networks(ledger, weights, esrgan, set5, photos, seeds)
     if given.picture:
         shipped.write_picture(given.picture, load_network(FAST_NETWORKS[4]).build_enlarger())
     rows = ledger.everything()

@@ -7,6 +7,7 @@ from support.common import need
 
 from benchmarks.pictures import integer, shipped
 from benchmarks.pictures.__main__ import main
+from neuro_engine.kernels.integer_check import choose_instructions
 from workloads.super_resolution.photos.images import generate_leaves
 
 pytestmark = pytest.mark.slow
@@ -36,4 +37,5 @@ def test_a_quick_run_measures_the_networks_with_integer_spikes(tmp_path, monkeyp
     integer.main()
     rows = {row["variant"]: row for row in json.loads((tmp_path / "result.json").read_text())["rows"]}
     assert min(rows[f"fast x{scale}, BSD, clean"]["gain_db"] for scale in (2, 4)) > 0.5
+    assert (rows["fast x4, BSD, clean"]["rounding_loss_db"] != 0) == bool(choose_instructions())
     assert rows["fast x4"]["core20_28nm_mj"] > 0
