@@ -102,7 +102,8 @@ class CodeCheck:
         edited = dict.fromkeys(code.package for code in (workload, strategy) if code and code.is_edited)
         lines = [f"{package} was edited, but the aggregator still has the old code: restart it" for package in edited]
         submitted = self._recorded.sha256
-        if workload and submitted and not plugins.has_code(plugins.WORKLOAD_GROUP, self._run.workload, submitted):
+        differs = workload and submitted and submitted != workload.sha256
+        if workload and differs and not plugins.has_code(plugins.WORKLOAD_GROUP, self._run.workload, submitted):
             lines.append(
                 f"the run was submitted with {format_code(self._recorded)}, and continues with "
                 f"{format_code(workload)}: for a result of one code, submit a new run"
