@@ -5,6 +5,7 @@
 
 enum { NEURONS = 2048, SAMPLES = 18 }; /* of a task; the latter with recurrent connections */
 enum { V, I, A, LATE, VARIABLES };     /* the state: membrane after the reset, current, adaptation, late reset */
+enum { STRIP = LANES == 16 ? BLOCK : UNIT }; /* channels of which `multiply` has the sums in registers */
 
 typedef struct {
     vec leak, gain, threshold, drop;
@@ -96,6 +97,31 @@ INLINE int step_forward(const sequence *s, vec x, float *state, int64_t at, int6
     return __builtin_popcount(set_bits(fires) & (left < LANES ? (1u << left) - 1 : ~0u));
 }
 
+/* One step of a task's pixels, which begin at element `at`. `more` is their recurrent current [count][padded channels] or
+ * NULL. With `whole`, the maps are halves whose channels fill their registers. Returns how many fired. */
+INLINE int64_t fire_pixels(const sequence s, int whole, const float *current, const float *more, float *state, int64_t at,
+                           int64_t count) {
+    const int64_t c = s.c, row = padded(c);
+    int64_t spiked = 0;
+    for (int64_t p = 0; p < count; p++)
+        for (int64_t i = 0; i < c; i += LANES) {
+            const int64_t left = whole ? LANES : c - i;
+            vec x = load(current, p * c + i, 0, left);
+            if (more) x += load_float(more + p * row + i);
+            spiked += step_forward(&s, x, state + p * VARIABLES * row + i, at + p * c + i, i, whole || s.is_half, left);
+        }
+    return spiked;
+}
+
+/* `fire_pixels`, which is faster where the compiler knows these settings. */
+SEPARATE int64_t fire_known(sequence s, const float *current, const float *more, float *state, int64_t at, int64_t count) {
+    if (!has_whole_halves(s.is_half, s.c) || fires_several(&s.n)) return fire_pixels(s, 0, current, more, state, at, count);
+    s.n.max_spikes = 1;
+    if (s.synapse_leak || s.adaptation || s.threshold) return fire_pixels(s, 1, current, more, state, at, count);
+    s.synapse_leak = s.adaptation = 0.f, s.threshold = NULL;
+    return fire_pixels(s, 1, current, more, state, at, count);
+}
+
 /* current [steps, or 1 if it is constant][pixels][c] -> spikes, membrane, adapted, and the state `after` the last step
  * unless that is NULL. fired[steps] counts who fired. `rows` are the recurrent weights after `cut_weights`, or NULL. */
 int fire_sequence(const sequence *given, const float *rows, const float *current, int constant, float *after,
@@ -103,7 +129,7 @@ int fire_sequence(const sequence *given, const float *rows, const float *current
     const sequence copy = *given, *s = &copy;
     const int64_t c = s->c, row = padded(c), block = task_pixels(s);
     TEAM {
-        float *state = scratch(((block * VARIABLES + 2) * row + BLOCK) * sizeof(float));
+        float *state = scratch(((block * (VARIABLES + 1) + 1) * row + BLOCK) * sizeof(float));
         float *values = state + block * VARIABLES * row, *more = values + row;
         int32_t *events = scratch(row * sizeof(int32_t));
         failed = !state || !events;
@@ -111,20 +137,12 @@ int fire_sequence(const sequence *given, const float *rows, const float *current
             int64_t count = minimum(block, s->pixels - begin);
             read_state(s, s->before, begin, count, state);
             for (int64_t t = 0; t < s->steps; t++) {
-                int64_t spiked = 0;
                 const void *last = !rows ? NULL : t ? s->spikes : s->spikes_before;
-                for (int64_t p = 0; p < count; p++) {
-                    int64_t at = (t * s->pixels + begin + p) * c, from = constant ? (begin + p) * c : at;
-                    if (last) sum_recurrent(s, last, t ? at - s->pixels * c : at, rows, events, values, more);
-                    for (int64_t i = 0; i < c; i += LANES) {
-                        vec x = load(current, from + i, 0, c - i);
-                        float *own = state + p * VARIABLES * row + i;
-                        if (last) x += load_float(more + i);
-                        spiked += s->is_half && c - i >= LANES ? step_forward(s, x, own, at + i, i, 1, LANES) /* faster */
-                                                               : step_forward(s, x, own, at + i, i, s->is_half, c - i);
-                    }
-                }
-                __atomic_fetch_add(fired + t, spiked, __ATOMIC_RELAXED);
+                const int64_t at = (t * s->pixels + begin) * c;
+                for (int64_t p = 0; last && p < count; p++)
+                    sum_recurrent(s, last, (t ? at - s->pixels * c : at) + p * c, rows, events, values, more + p * row);
+                add_shared(fired + t, fire_known(copy, current + (constant ? begin * c : at), last ? more : NULL, state,
+                                                 at, count));
             }
             write_state(s, state, begin, count, after);
         }
@@ -195,16 +213,16 @@ int sequence_backward(const sequence *given, const void *grad, const float *grad
                       float *grad_before, void *grad_spikes_before, float *sums, int threads) {
     const sequence copy = *given, *s = &copy;
     const int64_t c = s->c, row = padded(c), block = task_pixels(s), is_half = s->is_half;
-    float *rows = s->recurrent ? cut_weights(s, 1, UNIT) : NULL;
+    float *rows = s->recurrent ? cut_weights(s, 1, STRIP) : NULL;
     TEAM {
-        float *state = scratch((block * (VARIABLES + 2) + 2) * row * sizeof(float));
-        float *stored = state + block * VARIABLES * row, *error = stored + block * row, *sum = error + block * row;
+        float *state = scratch(((block * (VARIABLES + 2) + 2) * row + block * STRIP) * sizeof(float));
+        float *stored = state + block * VARIABLES * row, *sum = stored + block * row, *error = sum + 2 * row;
         int32_t *starts = scratch((block + c) * sizeof(int32_t)), *terms = starts + block;
         failed = !state || !starts || (s->recurrent && !rows);
         for (int64_t k = 0; !failed && k < block + c; k++) starts[k] = (int32_t)(k < block ? k * row : k - block);
         for (int64_t task; !failed && (task = take(&counter)) * block < s->pixels;) {
             int64_t begin = task * block, count = minimum(block, s->pixels - begin);
-#define ERROR(P, I) load_float(error + ((I) / UNIT * block + (P)) * UNIT + (I) % UNIT) /* [strips][block][UNIT] */
+#define ERROR(P, I) load_float(error + ((I) / STRIP * block + (P)) * STRIP + (I) % STRIP) /* [strips][block][STRIP] */
             read_state(s, grad_after, begin, count, state);
             memset(sum, 0, 2 * row * sizeof(float));
             for (int64_t t = s->steps - 1; t >= 0; t--) {
@@ -219,8 +237,8 @@ int sequence_backward(const sequence *given, const void *grad, const float *grad
                         store(grad_current, at, 0, c - i, g);
                         if (rows) store_float(stored + p * row + i, rounded(g, is_half));
                     }
-                for (int64_t i = 0; rows && (t || grad_spikes_before) && i < c; i += UNIT)
-                    multiply(stored, starts, count, terms, c, rows + i * c, UNIT, 0, error + i * block);
+                for (int64_t i = 0; rows && (t || grad_spikes_before) && i < c; i += STRIP)
+                    multiply(stored, starts, count, terms, c, rows + i * c, STRIP, 0, error + i * block);
             }
             for (int64_t p = 0; grad_spikes_before && p < count; p++)
                 for (int64_t i = 0; i < c; i += LANES)
