@@ -34,7 +34,7 @@ from neuro_engine.trace import Trace, batch_norm_passes
 
 MAX_VALUES, MAX_WEIGHTS = 1 << 23, 1 << 23
 """Of all outputs, and all weights. In a larger step Python hardly counts, and the layers need less memory. Outputs that
-a max-pool takes do not count, because the chain keeps them as bits at most."""
+a pool takes do not count, because the chain keeps them as bits at most."""
 
 
 class NormSettings(NamedTuple):
@@ -211,7 +211,7 @@ class _Planner:
             return None
         if readouts not in ([], [len(stages) - 1]) or precisions not in ({FP16}, {FP32}):
             return None
-        pooled = {stage.source - 1 for stage in stages if stage.kind == StageKind.POOL}
+        pooled = {stage.source - 1 for stage in stages if stage.kind in (StageKind.POOL, StageKind.MEAN_POOL)}
         values = sum(x.membrane.numel() for x in counted if x.stage not in pooled)
         if values > MAX_VALUES or sum(x.weight.numel() for x in counted) > MAX_WEIGHTS:
             return None
