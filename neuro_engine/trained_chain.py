@@ -20,6 +20,7 @@ from neuro_engine.engines.no_compile import exclude_from_compile
 from neuro_engine.engines.operand import is_constant
 from neuro_engine.engines.prediction_plan import GlobalPoolSettings
 from neuro_engine.engines.prepared import forget_weights
+from neuro_engine.engines.storage import round_steps
 from neuro_engine.kernels.crossover import read_setting
 from neuro_engine.kernels.native import training
 from neuro_engine.kernels.native.chain import StageKind
@@ -212,9 +213,7 @@ class _PreparedChain:
 
 def _fold_steps(x: Tensor, constant: bool, precision: Precision) -> Tensor:
     """The input (T, B, ...) as the maps (N, C, ...) of its distinct steps."""
-    if not constant and x.transpose(0, 1).is_contiguous():  # one copy then orders and converts it
-        x = x.to(precision.storage, memory_format=torch.contiguous_format)
-    folded = x[0] if constant else x.flatten(0, 1)
+    folded = round_steps(x[:1] if constant else x, precision.storage).flatten(0, 1)
     return folded.unsqueeze(2) if x.dim() == 4 else folded
 
 

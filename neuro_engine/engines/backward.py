@@ -20,7 +20,7 @@ from neuro_engine.engines.counting import backward_counts
 from neuro_engine.engines.forward import LayerSpec, integrates_native, runs_native
 from neuro_engine.engines.operand import Operand, is_constant
 from neuro_engine.engines.plan import plan_synapse
-from neuro_engine.engines.storage import to_storage
+from neuro_engine.engines.storage import round_steps, to_storage
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.kernels.native import Steps
@@ -66,6 +66,8 @@ def fold_gradient(grad_current: Tensor, spec: LayerSpec, *, constant: bool) -> C
     """The gradient of a current (T, B, ...) as the engines use it: rounded, and summed over time if it is constant."""
     if constant:
         grad_current = grad_current.sum(0, keepdim=True)
+    if grad_current.dtype == torch.float32 and not spec.precision.stochastic:
+        grad_current = round_steps(grad_current, spec.precision.storage)
     folded = to_storage(grad_current.flatten(0, 1), spec.precision)
     kernels = kernels_of(folded)
     if kernels is None or folded.dim() not in (2, 4) or folded.dtype == torch.float64:

@@ -10,6 +10,7 @@ every surrogate. These are the costs of batch statistics.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import torch
@@ -28,16 +29,17 @@ from neuro_engine.engines.weight_gradient import weight_gradient
 from neuro_engine.kernels import buffers, native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.kernels.native.checks import check_map
+from neuro_engine.neuron import LIF
 from neuro_engine.trace import Engine
 
-_Gradients = tuple[Tensor | None, Tensor | None, Tensor, Tensor, None, None, Tensor | None, None]
+_Gradients = tuple[Tensor | None, Tensor | None, Tensor, Tensor, None, None, Tensor | None, None, Tensor | None]
 
 
 class _NormalisedLayer(torch.autograd.Function):
     @staticmethod
     def forward(
         ctx: Any, x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec,
-        skip: Tensor | None, each_step: bool,
+        skip: Tensor | None, each_step: bool, leak: Tensor | None,
     ) -> tuple[Tensor, Tensor, Tensor]:  # fmt: skip
         assert spec.surrogate is not None
         ctx.kernels = kernels_of(x)
@@ -49,7 +51,9 @@ class _NormalisedLayer(torch.autograd.Function):
         else:
             mean, variance, inverse, scale, shift = ctx.kernels.normalisation(current, gamma, beta, epsilon)
         recompute = ctx.kernels is not native and x.shape[0] <= ctx.kernels.MAX_STEPS
-        neurons = x.shape[0], spec.neuron, spec.surrogate, spec.precision.storage
+        ctx.neuron = spec.neuron if leak is None else _fix_leak(spec.neuron, leak.item())
+        ctx.leak_shape = None if leak is None else leak.shape
+        neurons = x.shape[0], ctx.neuron, spec.surrogate, spec.precision.storage
         if skip is None:
             spikes, membrane, fired = ctx.kernels.neuron_forward(
                 current, *neurons, constant=operand.constant, scale=scale, shift=shift,
@@ -80,7 +84,7 @@ class _NormalisedLayer(torch.autograd.Function):
         spec, operand = ctx.spec, ctx.operand.with_tensors(tuple(saved))
         if spec.trace is not None:
             count_membrane(grad_output, spec)
-        grad_spikes, neurons = grad_output.flatten(0, 1), (ctx.steps, spec.neuron, spec.surrogate)
+        grad_spikes, neurons = grad_output.flatten(0, 1), (ctx.steps, ctx.neuron, spec.surrogate)
         if membrane is None:
             folded, sums, _ = ctx.kernels.neuron_backward_again(
                 grad_spikes, current, scale, shift, *neurons, constant=operand.constant
@@ -89,7 +93,10 @@ class _NormalisedLayer(torch.autograd.Function):
             folded, sums, _ = ctx.kernels.neuron_backward(
                 grad_spikes, membrane, *neurons, constant=operand.constant, current=current
             )
-        grad_skip = None
+        grad_skip = grad_leak = None
+        if ctx.needs_input_grad[8]:
+            total = native.leak_gradient(folded, membrane, ctx.steps, ctx.neuron, decay_input=spec.neuron.decay_input)
+            grad_leak = total.to(gamma.dtype).view(ctx.leak_shape)
         if ctx.needs_input_grad[6]:  # a copy, because the norm's gradient replaces `folded`
             grad_skip = buffers.empty(folded.shape, folded.dtype).copy_(folded).view(grad_output.shape)
         if ctx.each_step:
@@ -102,19 +109,31 @@ class _NormalisedLayer(torch.autograd.Function):
         grad = CurrentGradient(folded, operand.steps, counts)
         grad_x = synapse_backward(grad, weight, operand, spec, propagate=ctx.needs_input_grad[0])
         grad_weight, _ = weight_gradient(grad, operand, weight.shape, spec, wanted=(ctx.needs_input_grad[1], False))
-        return grad_x, grad_weight, grad_gamma.to(gamma.dtype), grad_beta.to(gamma.dtype), None, None, grad_skip, None
+        of_norm = grad_gamma.to(gamma.dtype), grad_beta.to(gamma.dtype)
+        return grad_x, grad_weight, *of_norm, None, None, grad_skip, None, grad_leak
 
 
-def can_run(x: Tensor, weight: Tensor, spec: LayerSpec, *, with_skip: bool = False) -> bool:
-    """True if kernels can run this layer with the input `x`."""
-    if with_skip and (kernels_of(x) is not native or is_constant(x)):
+def _fix_leak(neuron: LIF, leak: float) -> LIF:
+    """The neuron without learned parameters that does the same while its leak has this value."""
+    gain = neuron.gain * (1 - leak if neuron.decay_input else 1.0)
+    return replace(neuron, leak=leak, gain=gain, learn_leak=False, decay_input=False, leak_by_channel=False)
+
+
+def can_run(x: Tensor, weight: Tensor, spec: LayerSpec, leak: Tensor | None = None, *, with_skip: bool = False) -> bool:
+    """True if kernels can run this layer with the input `x`. A learned leak must be one number, of a convolution."""
+    if (with_skip or leak is not None) and (kernels_of(x) is not native or is_constant(x)):
         return False
+    if leak is not None:
+        neuron = spec.neuron
+        if x.dim() != 5 or leak.numel() > 1 or not 0 <= leak <= 1 or neuron.reset_after_leak or neuron.max_spikes > 1:
+            return False
+        spec = replace(spec, neuron=_fix_leak(neuron, neuron.leak))
     return runs_native(x, spec) and weight.dtype == torch.float32 and not spec.precision.stochastic
 
 
 def run_normalised_layer(
     x: Tensor, weight: Tensor, gamma: Tensor, beta: Tensor, epsilon: float, spec: LayerSpec, skip: Tensor | None = None,
-    *, each_step: bool = False,
+    *, each_step: bool = False, leak: Tensor | None = None,
 ) -> tuple[Tensor, Tensor, Tensor]:  # fmt: skip
     """Run a whole layer with batch norm on the engines, differentiably. Check `can_run` first.
 
@@ -127,10 +146,11 @@ def run_normalised_layer(
         spec: the layer.
         skip: added to the normalised current (T, B, ...), or None.
         each_step: whether each time step has its own statistics. It needs a CPU, and an input that is not constant.
+        leak: a learned leak, or None.
 
     Returns:
         Spikes (T, B, ...), and mean and (biased) variance of the current by channel: (O,), or (T, O) with `each_step`.
     """
-    arguments = x, weight, gamma, beta, epsilon, spec, skip, each_step
+    arguments = x, weight, gamma, beta, epsilon, spec, skip, each_step, leak
     result: tuple[Tensor, Tensor, Tensor] = _NormalisedLayer.apply(*arguments)  # type: ignore[no-untyped-call]
     return result

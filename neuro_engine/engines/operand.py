@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor
 
+from neuro_engine.engines.storage import round_steps
 from neuro_engine.kernels.choice import as_on_gpu, kernels_of
 from neuro_engine.kernels.native import Spikes
 from neuro_engine.precision import Precision
@@ -120,9 +121,8 @@ def read_operand(x: Tensor, precision: Precision) -> Operand:
         The operand.
     """
     constant = is_constant(x) and not x.requires_grad
-    folded = (x[:1] if constant else x).detach().flatten(0, 1)
-    if folded.dtype not in (torch.float64, precision.storage):
-        folded = folded.to(precision.storage)
+    distinct = (x[:1] if constant else x).detach()
+    folded = (distinct if x.dtype == torch.float64 else round_steps(distinct, precision.storage)).flatten(0, 1)
     kernels = kernels_of(folded)
     if folded.dtype == torch.float64 or folded.dim() not in (2, 4) or kernels is None:
         total = int(torch.count_nonzero(folded)) if folded.is_cpu else folded.numel()

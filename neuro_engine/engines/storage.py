@@ -14,6 +14,8 @@ from neuro_engine.precision import Precision
 
 _HIDDEN_BITS = 13  # binary32 has this many more bits of mantissa than binary16
 _SEEDS = 2**31 - 1
+_MIN_ROUNDED = 1 << 15
+"""Torch rounds fewer values sooner than a kernel is called."""
 
 
 def to_storage(x: Tensor, precision: Precision) -> Tensor:
@@ -31,6 +33,19 @@ def to_storage(x: Tensor, precision: Precision) -> Tensor:
     if precision.stochastic:
         return _round_stochastically(x.to(torch.float32)).to(precision.storage)
     return x.to(precision.storage)
+
+
+def round_steps(x: Tensor, dtype: torch.dtype) -> Tensor:
+    """Values (T, B, C, ...) rounded to the nearest of a type, without a gradient. Kernels round large ones faster."""
+    if x.dtype == dtype:
+        return x
+    is_large = x.dim() > 2 and x.numel() >= _MIN_ROUNDED
+    if is_large and (x.dtype, dtype) == (torch.float32, torch.float16) and kernels_of(x) is native:
+        if x.movedim(2, -1).is_contiguous():
+            return native.to_half(x.movedim(2, -1))[0].movedim(-1, 2)
+        if x.transpose(0, 1).is_contiguous():
+            return native.round_sequences(x.transpose(0, 1))
+    return x.to(dtype)
 
 
 def round_weights(weight: Tensor, precision: Precision, deferred: DeferredReads | None = None) -> Tensor:

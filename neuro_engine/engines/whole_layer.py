@@ -21,6 +21,7 @@ from neuro_engine.engines.forward import (
 )
 from neuro_engine.engines.operand import Operand, is_constant
 from neuro_engine.engines.plan import plan_synapse
+from neuro_engine.engines.storage import round_steps
 from neuro_engine.engines.weight_gradient import count_weights
 from neuro_engine.kernels import native
 from neuro_engine.kernels.choice import kernels_of
@@ -70,7 +71,7 @@ def run_forward(
     shape, constant, storage = x.shape, is_constant(x), spec.precision.storage
     layer = find_layer(spec, shape, weight.shape, constant)
     x = x[:1] if constant else x
-    result = layer.forward(x if x.dtype == storage else x.to(storage), weight, bias, rows)
+    result = layer.forward(round_steps(x, storage), weight, bias, rows)
     whole = shape, layer.input_shape, sum(result.events), constant
     if result.values is None:
         operand = Operand(*whole, result.input)

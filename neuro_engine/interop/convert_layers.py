@@ -73,6 +73,8 @@ class PooledCurrent(Norm):
         """The pooled current (T, B, O, H // k, W // k)."""
         if self.norm is not None:
             current = self.norm(current)
+        elif self.bias is not None and type(self.pool) is MaxPool2d:  # the same sums, of fewer values
+            return self.pool(current) + self.bias.view(-1, 1, 1)  # type: ignore[no-any-return]
         elif self.bias is not None:
             current = current + self.bias.view(-1, 1, 1)
         return self.pool(current)  # type: ignore[no-any-return]

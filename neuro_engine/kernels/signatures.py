@@ -38,10 +38,12 @@ SIGNATURES: Final = {
     "pool_forward": ("PiqqqqqqPPi", "i"),
     "pool_backward": ("PPiqqqqqqPi", "i"),
     "round_half": ("PqIPi", "i"),
+    "round_sequences": ("PqqqPi", "i"),
     "count_planes": ("PqqqqfPPi", "i"),
     # neuron.c
     "neuron_forward": ("PPiiPPPiPPiPqqqi", "i"),
     "neuron_backward": ("PPPPiiPPPPPqqqi", "i"),
+    "leak_sums": ("PPPiiPqqqi", "i"),
     "integrate": ("PffiqqPi", "i"),
     # norm.c
     "channel_sums": ("PiqqPi", "i"),

@@ -175,6 +175,7 @@ class BatchNorm(Norm):
             uses alpha times the threshold. alpha is 1, or 1 / sqrt(n) if n branches are added.
         momentum: weight of one batch in the running statistics.
         precise: copy a current that has its channels last, for a more accurate variance. It changes the last bits.
+            With a learned leak, the kernels then spare that copy, and store the current as they do with a fixed one.
     """
 
     has_bias, on_current = False, True
@@ -207,15 +208,21 @@ class BatchNorm(Norm):
                 buffer.copy_(updated)
         return normal.view(-1, *current.shape[1:]).expand(current.shape)
 
+    def can_fuse(
+        self, x: Tensor, weight: Tensor, spec: LayerSpec, leak: Tensor | None, *, with_skip: bool = False
+    ) -> bool:
+        """True if the kernels can train the layer in one pass."""
+        return (leak is None or self._is_precise) and can_run(x, weight, spec, leak, with_skip=with_skip)
+
     def fire(
         self, x: Tensor, weight: Tensor, spec: LayerSpec, leak: Tensor | None, skip: Tensor | None = None
     ) -> Tensor:
         """See `Norm.fire`. `skip` is added after the norm. In training it runs in one pass if the kernels can."""
-        if not self.training or leak is not None or not can_run(x, weight, spec, with_skip=skip is not None):
+        if not self.training or not self.can_fuse(x, weight, spec, leak, with_skip=skip is not None):
             current = self(run_synapse(x, weight, None, spec))
             return run_neuron(current if skip is None else current + skip, spec, leak)
         gamma = widen(self.weight) * self.factor
-        spikes, mean, variance = run_normalised_layer(x, weight, gamma, self.bias, EPSILON, spec, skip)
+        spikes, mean, variance = run_normalised_layer(x, weight, gamma, self.bias, EPSILON, spec, skip, leak=leak)
         values = spikes[0, :, 0].numel() * (1 if x.stride(0) == 0 else x.shape[0])
         require_batch(values, spikes)
         with torch.no_grad():

@@ -97,13 +97,19 @@ class SpikingLayer(EngineLayer):
             ValueError: if the input has the wrong shape.
         """
         evaluates_norm = type(self.norm) in BATCH_NORMS and not self.norm.training  # its weights can be prepared
-        if not self._whole or evaluates_norm or (self._has_more_state and kernels_of(x) is native):
+        if not self._whole or evaluates_norm or self._needs_sequence_kernels(x):
             return run_lif(self, self._current(x), self.leak, self.threshold)
         self._check(x)
         if self.norm.on_current:
             self._count_norm(x)
             return self.norm.fire(x, self.synapse_weights()[0], self.spec, self.leak)
         return run_layer(x, *self._find_weights(x), self.spec, self.leak)
+
+    def _needs_sequence_kernels(self, x: Tensor) -> bool:
+        """True if the neurons run apart from the synapse. The kernels of a batch norm can learn a leak themselves."""
+        if not (self._has_more_state and kernels_of(x) is native):
+            return False
+        return not (isinstance(self.norm, BatchNorm) and self.norm.can_fuse(x, self.weight, self.spec, self.leak))
 
     @exclude_from_compile
     def current(self, x: Tensor) -> Tensor:

@@ -8,7 +8,7 @@ from torch import Tensor
 
 from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.forward import LayerSpec
-from neuro_engine.engines.normalised import can_run, run_normalised_layer
+from neuro_engine.engines.normalised import run_normalised_layer
 from neuro_engine.engines.operand import is_constant
 from neuro_engine.engines.storage import widen
 from neuro_engine.kernels import native
@@ -47,10 +47,12 @@ class StepBatchNorm(BatchNorm):
         """See `Norm.fire`. The kernels are called for each step, which pays only for the maps of a convolution."""
         assert skip is None
         has_maps = x.dim() > 3 and kernels_of(x) is native
-        if not (self.training and has_maps and leak is None and can_run(x, weight, spec)):
+        if not (self.training and has_maps and self.can_fuse(x, weight, spec, leak)):
             return Norm.fire(self, x, weight, spec, leak)
         gamma, each_step = widen(self.weight) * self.factor, not is_constant(x)
-        spikes, mean, variance = run_normalised_layer(x, weight, gamma, self.bias, EPSILON, spec, each_step=each_step)
+        spikes, mean, variance = run_normalised_layer(
+            x, weight, gamma, self.bias, EPSILON, spec, each_step=each_step, leak=leak
+        )
         values = spikes[0, :, 0].numel()
         require_batch(values, spikes)
         self._update_statistics(mean, variance * (values / (values - 1)), len(x))

@@ -98,6 +98,7 @@ def test_neurons(current, grad, steps, constant):
     found = _answers(native.neuron_forward, current, steps, NEURON, SURROGATE, torch.float16, constant=constant)
     membrane = found[1] if found else grad
     _answers(native.neuron_backward, grad, membrane, steps, NEURON, SURROGATE, constant=constant)
+    _answers(native.leak_gradient, grad, membrane, steps, NEURON, decay_input=constant)
 
 
 @pytest.mark.slow
@@ -123,6 +124,7 @@ def test_more_channels_than_the_lists_can_name():
 @given(tensors(), tensors(), tensors())
 def test_weights(x, gain, grad):
     _answers(native.to_half, x)
+    _answers(native.round_sequences, x)
     result = _answers(native.standardise, x, gain, 1e-5)
     if result is not None:
         _answers(native.standardise_backward, grad, x, gain, *result[1:])
@@ -184,11 +186,13 @@ def _operands():
         "tally": (lambda counts, *weights: native.tally(counts, 2, *weights), [counts, five, five]),
         "neuron_forward": (neurons, [maps, three, three, maps]),
         "neuron_backward": (backward, [maps, maps, maps]),
+        "leak_gradient": (lambda *both: native.leak_gradient(*both, 2, NEURON, decay_input=True), [maps, maps]),
         "channel_statistics": (native.channel_statistics, [maps]),
         "norm_backward_": (native.norm_backward_, [dense, dense, three, three, three]),
         "pool_forward": (lambda x: native.pool_forward(x, 2), [maps]),
         "pool_backward": (lambda *both: native.pool_backward(*both, maps.shape, 2), [maps[..., :2, :2], winner]),
         "round_half": (native.round_half, [maps]),
+        "round_sequences": (native.round_sequences, [maps]),
         "to_half": (native.to_half, [weight]),
         "standardise": (lambda *both: native.standardise(*both, 1e-5), [rows, channels]),
         "standardise_backward": (native.standardise_backward, [rows, rows, channels, channels, channels]),

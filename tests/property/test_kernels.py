@@ -1,6 +1,7 @@
 """Every native kernel against its plain torch reference, on random shapes, densities and strides."""
 
 import math
+from dataclasses import replace
 
 import hypothesis.strategies as st
 import pytest
@@ -9,7 +10,7 @@ from hypothesis import given, settings
 
 from neuro_engine.kernels import native, reference
 from neuro_engine.kernels.native import Geometry
-from neuro_engine.neuron import LIF
+from neuro_engine.neuron import LIF, fire_backward
 from neuro_engine.surrogate import Surrogate
 
 pytestmark = pytest.mark.skipif(native.library() is None, reason="no kernels for this machine and no compiler")
@@ -231,6 +232,32 @@ def test_neurons_are_those_of_the_reference(neuron, surrogate, steps, batch, c, 
     assert torch.allclose(sums[0].float(), result.float().sum((0, 2, 3)), atol=1e-4, rtol=1e-4)
     assert torch.allclose(sums[0].float(), wanted_sums, atol=0.1, rtol=1e-2)
     assert not sums[1].any()
+
+
+@pytest.mark.slow
+@SETTINGS
+@given(neurons, surrogates, st.integers(1, 5), st.sampled_from([1, 40]), channels, st.booleans(), dtypes, seeds)
+def test_the_gradient_of_a_leak_is_that_of_the_equations(neuron, surrogate, steps, batch, c, decays, dtype, seed):
+    generator = torch.Generator().manual_seed(seed)
+    leak = min(max(neuron.leak, 0.25), 0.875)
+    learned = replace(neuron, leak=leak, learn_leak=True, decay_input=decays)
+    fixed = replace(neuron, leak=leak, gain=neuron.gain * (1 - decays * leak))
+    membrane, grad = (torch.randn(steps * batch, c, 3, 2, generator=generator).to(dtype) for _ in range(2))
+    grad_current = native.neuron_backward(grad, membrane, steps, fixed, surrogate)[0]
+    by_step = (x.double().unflatten(0, (steps, -1)) for x in (grad, membrane))
+    _, wanted = fire_backward(*by_step, learned, surrogate, torch.tensor(leak, dtype=torch.float64))
+    result = native.leak_gradient(grad_current, membrane, steps, fixed, decay_input=decays)
+    typical = grad_current.double().norm() / (fixed.gain * (1 - decays * leak))
+    assert abs(result - wanted) <= 8 * torch.finfo(dtype).eps * (typical + abs(wanted)) + 1e-5
+
+
+@SETTINGS
+@given(st.integers(0, 3), st.integers(0, 4), channels, seeds)
+def test_sequences_are_rounded_as_by_torch(batch, steps, c, seed):
+    x = 100 ** torch.randn(batch, steps, 2, c, generator=torch.Generator().manual_seed(seed))
+    rounded = native.round_sequences(x)
+    assert rounded.is_contiguous()
+    assert torch.equal(rounded, x.transpose(0, 1).half())
 
 
 @pytest.mark.slow

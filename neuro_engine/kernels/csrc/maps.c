@@ -203,6 +203,7 @@ int pool_forward(const void *x, int is_half, int64_t n, int64_t h, int64_t w, in
     TEAM for (int64_t task; (task = take(&counter)) < n * oh;) {
         int64_t first = (task / oh * h + task % oh * kh) * w * c, to = task * ow * c;
         if (is_half && kh == 2 && kw == 2 && c % LANES == 0) pool_row(x, 1, 1, first, w, c, 2, 2, ow, out, from, to); /* faster */
+        else if (kh == 2 && kw == 2) pool_row(x, is_half, 0, first, w, c, 2, 2, ow, out, from, to);
         else pool_row(x, is_half, 0, first, w, c, kh, kw, ow, out, from, to);
     }
     return failed;
@@ -232,6 +233,7 @@ int pool_backward(const void *grad, const uint8_t *from, int is_half, int64_t n,
         if (y == oh || ow * kw < w) clear_bytes((char *)out + first * size, high * w * c * size); /* not in a window */
         if (y == oh) continue;
         if (is_half && kh == 2 && kw == 2 && c % LANES == 0) unpool_row(grad, from, 1, 1, at, w, c, 2, 2, ow, out, first); /* faster */
+        else if (kh == 2 && kw == 2) unpool_row(grad, from, is_half, 0, at, w, c, 2, 2, ow, out, first);
         else unpool_row(grad, from, is_half, 0, at, w, c, kh, kw, ow, out, first);
     }
     return failed;
@@ -248,6 +250,15 @@ int round_half(const float *x, int64_t count, uint32_t seed, float *out, int thr
             store_half(stored, seed ? dither(v, (uint32_t)i, seed) : v);
             store(out, i, 0, count - i, load_half(stored));
         }
+    return failed;
+}
+
+/* Floats [batch][steps][size] -> binary16 [steps][batch][size], rounded to nearest even. */
+int round_sequences(const float *x, int64_t batch, int64_t steps, int64_t size, half *out, int threads) {
+    TEAM for (int64_t b; (b = take(&counter)) < batch;)
+        for (int64_t t = 0; t < steps; t++)
+            for (int64_t i = 0; i < size; i += LANES)
+                store(out, (t * batch + b) * size + i, 1, size - i, load(x, (b * steps + t) * size + i, 0, size - i));
     return failed;
 }
 

@@ -184,6 +184,30 @@ int neuron_backward(const neuron *n, const void *grad, const void *membrane, voi
     return failed;
 }
 
+/* For the gradient of a leak: by channel, the sum of grad_current[t] times the membrane of step t - 1 after its reset,
+ * with `decay_input` minus the membrane of step t: sums[task][c]. */
+int leak_sums(const neuron *given, const void *grad_current, const void *membrane, int is_half, int decay_input,
+              float *sums, int64_t steps, int64_t pixels, int64_t c, int threads) {
+    const neuron n = *given;
+    const int64_t block = block_pixels(c), step = pixels * c;
+    TEAM for (int64_t task; (task = take(&counter)) * block < pixels;)
+        for (int64_t i = 0, end = minimum((task + 1) * block, pixels); i < c; i += LANES) {
+            vec total = splat(0.f);
+            for (int64_t t = 0; t < steps; t++) {
+                vec sum = splat(0.f);
+                for (int64_t at = t * step + task * block * c + i; at < t * step + end * c; at += c) {
+                    const vec before = t ? load(membrane, at - step, is_half, c - i) : splat(0.f);
+                    vec effect = t ? after_reset(before, before >= n.threshold, &n) : before;
+                    if (decay_input) effect -= load(membrane, at, is_half, c - i);
+                    sum += unfused(load(grad_current, at, is_half, c - i) * effect);
+                }
+                total += sum;
+            }
+            store(sums, task * c + i, 0, c - i, total);
+        }
+    return failed;
+}
+
 /* Neurons that never fire: membrane[t] = leak membrane[t - 1] + gain current[t], for maps [steps][count]. `backward` is
  * the transpose. */
 int integrate(const float *x, float leak, float gain, int backward, int64_t steps, int64_t count, float *out,

@@ -17,8 +17,22 @@ from neuro_engine.kernels.native.events import (
     unpack,
 )
 from neuro_engine.kernels.native.layer import BackwardResult, DensityLimits, Layer, Steps
-from neuro_engine.kernels.native.maps import WIDEST_POOL, flatten_maps, pool_backward, pool_forward, round_half
-from neuro_engine.kernels.native.neuron import integrate, neuron_backward, neuron_forward, supports, supports_sequence
+from neuro_engine.kernels.native.maps import (
+    WIDEST_POOL,
+    flatten_maps,
+    pool_backward,
+    pool_forward,
+    round_half,
+    round_sequences,
+)
+from neuro_engine.kernels.native.neuron import (
+    integrate,
+    leak_gradient,
+    neuron_backward,
+    neuron_forward,
+    supports,
+    supports_sequence,
+)
 from neuro_engine.kernels.native.norm import (
     Normalisation,
     channel_statistics,
@@ -57,6 +71,7 @@ __all__ = [
     "gather",
     "integrate",
     "layer_forward",
+    "leak_gradient",
     "library",
     "neuron_backward",
     "neuron_forward",
@@ -68,6 +83,7 @@ __all__ = [
     "pool_backward",
     "pool_forward",
     "round_half",
+    "round_sequences",
     "scatter",
     "sequence_backward",
     "sequence_forward",

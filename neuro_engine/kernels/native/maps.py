@@ -9,12 +9,14 @@ import torch
 from torch import Tensor
 
 from neuro_engine.kernels import buffers
-from neuro_engine.kernels.native.binding import VALUES, address, call, kernel, pointer
+from neuro_engine.kernels.native.binding import VALUES, address, call, flat_pointer, kernel, pointer
 from neuro_engine.kernels.native.checks import empty_maps, read_maps, transpose_maps
 
 WIDEST_POOL = 15
 """Side of the largest window that the kernels can pool over."""
 _ROUNDED = 1 << 14  # as in csrc
+_ROUNDED_INPUTS = 1 << 19
+"""With fewer for each thread, waking it takes as long as it saves."""
 _SEEDS = 2**32
 
 
@@ -66,6 +68,17 @@ def flatten_maps(x: Tensor) -> Tensor:
     area = math.prod(sides)
     out = buffers.empty_strided((steps, batch, c * area), (batch * c * area, c * area, 1), x.dtype)
     return transpose_maps(x, out, steps * batch, area)
+
+
+def round_sequences(x: Tensor) -> Tensor:
+    """Sequences (B, T, ...) in float32 as contiguous binary16 (T, B, ...). Torch would round them one by one."""
+    if x.dim() < 2:
+        raise ValueError(f"sequences: expected (B, T, ...), got {tuple(x.shape)}")
+    (batch, steps, *features), x = x.shape, x.contiguous()
+    given, out = flat_pointer("sequences", x, torch.float32), buffers.empty((x.numel(),), torch.float16)
+    tasks = -(-x.numel() // _ROUNDED_INPUTS)
+    call(kernel("round_sequences"), given, batch, steps, math.prod(features), address(out), tasks=tasks)
+    return out.view(steps, batch, *features)
 
 
 def round_half(x: Tensor, seed: int = 0) -> Tensor:

@@ -12,7 +12,7 @@ from neuro_engine.kernels import buffers
 from neuro_engine.kernels.native.binding import VALUES, call, kernel, pointer
 from neuro_engine.kernels.native.checks import check_map, check_per_channel, pixels
 from neuro_engine.neuron import LIF
-from neuro_engine.surrogate import Surrogate
+from neuro_engine.surrogate import Surrogate, triangle
 
 _NEURONS = 2048  # as in csrc
 _MAX_SPIKES = 2**23  # csrc rounds smaller numbers by adding this one
@@ -152,6 +152,30 @@ def neuron_backward(
         pointer("non-zeros", nonzeros, torch.int32), steps, count, c, tasks=blocks,
     )  # fmt: skip
     return out, sums.sum(0, dtype=torch.float64), nonzeros
+
+
+def leak_gradient(grad_current: Tensor, membrane: Tensor, steps: int, neuron: LIF, *, decay_input: bool) -> Tensor:
+    """The gradient of the leak, a float64 number, for neurons with one spike in a step.
+
+    Args:
+        grad_current: as `neuron_backward` returned it for a current that is not constant.
+        membrane: as `neuron_forward` returned it.
+        steps: time steps.
+        neuron: the parameters that both got.
+        decay_input: True if their gain has the factor 1 - leak.
+    """
+    membrane, grad = check_map("membrane", membrane), check_map("gradient", grad_current)
+    if grad.shape != membrane.shape:
+        raise ValueError(f"gradient: expected {tuple(membrane.shape)}, got {tuple(grad.shape)}")
+    count, c, blocks = step_blocks(membrane.shape, steps)
+    sums = torch.empty(blocks, c, dtype=torch.float32, device="cpu")
+    call(
+        kernel("leak_sums"), ctypes.byref(neuron_struct(neuron, triangle())), pointer("gradient", grad, membrane.dtype),
+        pointer("membrane", membrane, *VALUES), membrane.dtype == torch.float16, decay_input,
+        pointer("sums", sums, torch.float32), steps, count, c, tasks=blocks,
+    )  # fmt: skip
+    divisor = neuron.gain * (1 - neuron.leak if decay_input else 1.0)
+    return sums.sum(dtype=torch.float64) / (divisor or 1.0)  # without a gain, the sums are 0
 
 
 def integrate(x: Tensor, neuron: LIF, *, backward: bool = False) -> Tensor:

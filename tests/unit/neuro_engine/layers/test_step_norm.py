@@ -6,9 +6,10 @@ import pytest
 import torch
 from torch import nn
 
-from neuro_engine.layers import SpikingConv2d
+from neuro_engine.layers import BatchNorm, SpikingConv2d
 from neuro_engine.layers.shaping import StepDropout
 from neuro_engine.layers.step_norm import StepBatchNorm
+from neuro_engine.neuron import LIF
 from neuro_engine.norm_statistics import measure_norms
 
 STEPS, CHANNELS = 4, 5
@@ -38,11 +39,16 @@ def test_the_norm_equals_a_loop_over_that_of_torch(positions, is_constant):
     assert_same_statistics(ours, theirs)
 
 
-@pytest.mark.parametrize("is_constant", [False, True])
-def test_the_kernels_equal_the_norm_between_synapse_and_neurons(is_constant):
+@pytest.mark.parametrize(("kind", "is_constant"), [(StepBatchNorm, False), (StepBatchNorm, True), (BatchNorm, False)])
+@pytest.mark.parametrize(
+    "neuron",
+    [LIF(), LIF(0.7, learn_leak=True, decay_input=True), LIF(0.7, 0.8, 0.9, "soft", False, learn_leak=True)],
+    ids=["fixed", "parametric", "learned"],
+)
+def test_the_kernels_equal_the_norm_between_synapse_and_neurons(neuron, kind, is_constant):
     leaf = draw_current(6, 6).requires_grad_()
     x = leaf[:1].expand_as(leaf) if is_constant else leaf
-    whole = SpikingConv2d(CHANNELS, 7, 3, norm=lambda channels, _: StepBatchNorm(channels), analog_input=True)
+    whole = SpikingConv2d(CHANNELS, 7, 3, norm=lambda c, _: kind(c, precise=True), neuron=neuron, analog_input=True)
     nn.init.uniform_(whole.norm.weight, 0.5, 2.0)
     nn.init.uniform_(whole.norm.bias, -0.5, 0.5)
     parts, direction, results = copy.deepcopy(whole), torch.randn(STEPS, 3, 7, 4, 4), []
