@@ -57,6 +57,7 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
                 "gain_db": "gain",
                 "least_gain_db": "worst image",
                 "gaining_percent": "% of images that gain",
+                "rounding_loss_db": "loss of the integer kernel against float32",
             },
         ),
         Table(
