@@ -71,6 +71,7 @@ int pack_range(const void *x, int is_half, int64_t begin, int64_t end, int64_t c
  * nor 1. */
 int pack(const void *x, int is_half, int64_t pixels, int64_t c, uint64_t *bits, int32_t *counts, int32_t *graded,
          int threads) {
+    threads = choose_team(threads, pixels > ROWS, pixels * c);
     TEAM {
         int other = 0;
         for (int64_t task; (task = take(&counter)) * ROWS < pixels;) {

@@ -85,6 +85,7 @@ static int store_rows(const operands *o, int threads) {
     const int64_t rows = g->kh * g->kw * g->c, c = g->oc;
     const float *weight = o->tensors[WEIGHT], *scale = o->tensors[ROW_SCALE];
     half *out = o->own->rows;
+    threads = choose_team(threads, rows > PANEL, rows * c);
     TEAM for (int64_t first; (first = take(&counter) * PANEL) < rows;) {
         mask other = {0};
         for (int64_t row = first; row < minimum(first + PANEL, rows); row++)
@@ -279,6 +280,7 @@ INLINE vec derive_signed(const neuron *n, vec membrane, vec slopes) {
 static int run_neurons_backward(const operands *o, const float *feature_grad, int64_t features, int32_t *nonzeros,
                                 float *sums, int threads) {
     const geometry *g = &o->s->l.forward;
+    threads = choose_team(threads, g->n > 1, count_outputs(g) * g->oc);
     TEAM for (int64_t image; (image = take(&counter)) < g->n;) {
         const neuron n = rounding_neuron(o->s->max_spikes);
         const record own = *o->own, skip = o->skip ? *o->skip : (record){0};
@@ -319,6 +321,7 @@ static int collect_rows(const operands *o, const float *partial, int threads) {
     const geometry *g = &o->s->l.forward;
     const int64_t rows = g->kh * g->kw * g->c, c = g->oc, chunks = o->s->l.chunks;
     float *out = o->tensors[WEIGHT_GRAD], *scale = o->tensors[ROW_SCALE];
+    threads = choose_team(threads, rows > PANEL, chunks * rows * c);
     TEAM for (int64_t first; (first = take(&counter) * PANEL) < rows;)
         for (int64_t row = first; row < minimum(first + PANEL, rows); row++)
             for (int64_t column = 0; column < c; column += BLOCK) {
@@ -335,6 +338,7 @@ static int collect_rows(const operands *o, const float *partial, int threads) {
 /* FP's blocks of weights as those of BP. A task is a tap of a block of inputs. */
 static int transpose_rows(const geometry *g, const half *rows, half *out, int threads) {
     const int64_t taps = g->kh * g->kw;
+    threads = choose_team(threads, taps * words(g->c) > 1, taps * g->c * g->oc);
     TEAM for (int64_t task; (task = take(&counter)) < taps * words(g->c);) {
         const int64_t tap = task % taps, first = task / taps * BLOCK, inputs = minimum(g->c - first, BLOCK);
         const int64_t length = padded(inputs);

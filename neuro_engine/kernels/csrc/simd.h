@@ -335,6 +335,12 @@ INLINE const float *as_base(const float *address) {
     _Pragma("omp parallel num_threads(threads) reduction(| : failed)")
 INLINE int64_t take(int64_t *counter) { return __atomic_fetch_add(counter, 1, __ATOMIC_RELAXED); }
 
+/* The threads for one pass over so many values, which waking the others must not outlast. All or one: for a smaller team,
+ * OpenMP would end threads and start them again. */
+INLINE int choose_team(int threads, int has_several_tasks, int64_t values) {
+    return has_several_tasks && values > 1 << 16 ? threads : 1;
+}
+
 /* Adds to a number that the threads share. One thread needs no atomic addition, which waits for all earlier stores. */
 INLINE void add_shared(int64_t *number, int64_t more) {
 #ifdef _OPENMP

@@ -9,6 +9,7 @@ enum {
 
 /* x rounded to binary16, to nearest even; *overflow is set where a result is not finite. */
 int to_half(const float *x, int64_t count, half *out, int32_t *overflow, int threads) {
+    threads = choose_team(threads, count > STRIP, count);
     TEAM {
         mask other = {0};
         for (int64_t task; (task = take(&counter)) * STRIP < count;)
@@ -129,6 +130,7 @@ static void find_places(int64_t b, int64_t taps, int64_t width, int64_t *places)
 int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps, int transposed, void *out,
             int threads) {
     int64_t listed = transposed ? a : b, channels = transposed ? b : a, size = is_half ? sizeof(half) : sizeof(float);
+    threads = choose_team(threads, channels > BLOCK, a * b * taps);
     TEAM {
         int64_t *places = scratch(listed * taps * sizeof(int64_t));
         failed = !places;
@@ -154,6 +156,7 @@ int arrange(const void *weight, int is_half, int64_t a, int64_t b, int64_t taps,
  * block. */
 int collect(float *partial, int64_t chunks, int64_t a, int64_t b, int64_t taps, float *out, int threads) {
     int64_t rows = b * taps;
+    threads = choose_team(threads, a > BLOCK, chunks * a * rows);
     TEAM {
         int64_t *places = scratch(rows * sizeof(int64_t));
         failed = !places;

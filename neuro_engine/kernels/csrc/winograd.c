@@ -228,6 +228,7 @@ static void finish_square(const events *e, block b, corner at, const float *prod
 }
 
 static int transform_weights(const geometry *g, const half *rows, float *blocks, int threads) {
+    threads = choose_team(threads, g->oc > BLOCK, 9 * g->c * g->oc);
     TEAM for (int64_t column; (column = take(&counter) * BLOCK) < g->oc;)
         transform_block(g, rows + column * 9 * g->c, minimum(BLOCK, g->oc - column), find_block(blocks, g->c, column));
     return failed;
@@ -343,11 +344,14 @@ static void finish_part(const geometry *g, part p, const float *sums, const int3
         }
 }
 
-/* Like `synapse_scatter`, for a geometry that is not transposed. A task is a block of inputs and one of outputs, in one
- * chunk. */
+/* Like `synapse_scatter`, for a geometry that is not transposed. A task is some inputs and a block of outputs, in one
+ * chunk. Each task transforms the gradient, so a block of inputs is divided only if threads would be idle. */
 int winograd_scatter(const events *e, const half *grad, float *partial, int64_t chunks, int threads) {
     const geometry *g = e->g;
-    const int64_t squares = count_squares(g), blocks = words(g->oc), rows = words(g->c);
+    const int64_t squares = count_squares(g), blocks = words(g->oc);
+    int64_t inputs = BLOCK;
+    while (inputs > UNIT && chunks * blocks * divide_up(g->c, inputs) < threads) inputs /= 2;
+    const int64_t rows = divide_up(g->c, inputs);
     int32_t *x_marks = mark_nonzeros(g, find_source(e), find_place(g, 0, 1) + 1);
     int32_t *grad_marks = mark_nonzeros(g, (source){grad, HALVES, g->oc}, 0);
     TEAM {
@@ -355,9 +359,9 @@ int winograd_scatter(const events *e, const half *grad, float *partial, int64_t 
         float *sums = scratch((sums_size + 2 * POINTS * pitch_of(SCATTERED_SQUARES * BLOCK)) * sizeof(float));
         failed = !x_marks || !grad_marks || !sums;
         for (int64_t task; !failed && (task = take(&counter)) < chunks * rows * blocks;) {
-            const int64_t column = task % blocks * BLOCK, channel = task / blocks % rows * BLOCK, chunk = task / blocks / rows;
+            const int64_t column = task % blocks * BLOCK, channel = task / blocks % rows * inputs, chunk = task / blocks / rows;
             const part p = {squares * chunk / chunks, squares * (chunk + 1) / chunks, channel,
-                            minimum(BLOCK, g->c - channel), column, minimum(BLOCK, g->oc - column)};
+                            minimum(inputs, g->c - channel), column, minimum(BLOCK, g->oc - column)};
             sum_squares(e, grad, p, sums + sums_size, sums);
             finish_part(g, p, sums, x_marks, grad_marks, partial + (chunk * g->oc + column) * 9 * g->c + channel * p.width);
         }

@@ -14,10 +14,12 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from neuro_engine.threads import map_on_threads
+
 _MOMENTUM, _ITERATIONS = 0.9, 5
 _QUINTIC = 3.4445, -4.7750, 2.0315
 _BATCH = 12
-"""So many Gram matrices of one size are iterated together. More would not fit the cache."""
+"""So many Gram matrices of one size are iterated together, on one thread. More would not fit the cache."""
 _STEP_RMS = 0.2
 """Root mean square of a step at a learning rate of 1. Adam's is about the same, so both can share a rate."""
 _MIN_NORM = 1e-18
@@ -52,6 +54,11 @@ def _find_vector_length() -> float:
     return float(_find_factors(torch.ones(1, 1, 1, dtype=torch.float64, device="cpu")))
 
 
+def _measure_gram_side(weight: Tensor) -> int:
+    rows = weight.shape[0]
+    return min(rows, weight.numel() // rows)
+
+
 def _as_wide_matrix(x: Tensor) -> Tensor:
     """A row for each output, or the transpose if that has fewer rows. It is a view if `x` is contiguous."""
     matrix = x.flatten(1)
@@ -73,13 +80,15 @@ class Muon(torch.optim.Optimizer):
             by_side: dict[int, list[Tensor]] = defaultdict(list)
             for weight in group["params"]:
                 if weight.grad is not None:
-                    rows = weight.shape[0]
-                    by_side[min(rows, weight.numel() // rows)].append(weight)
+                    by_side[_measure_gram_side(weight)].append(weight)
             if vectors := by_side.pop(1, None):
                 self._update_vectors(vectors, rate, kept)
-            for side, weights in by_side.items():
-                for first in range(0, len(weights), _BATCH):
-                    self._update_matrices(weights[first : first + _BATCH], side, rate, kept)
+            batches = [of[first : first + _BATCH] for of in by_side.values() for first in range(0, len(of), _BATCH)]
+            update = functools.partial(self._update_matrices, rate=rate, kept=kept)
+            if all(batch[0].is_cpu for batch in batches):
+                map_on_threads(update, batches)
+            else:  # another thread would have another stream
+                list(map(update, batches))
 
     def _advance(self, weight: Tensor) -> Tensor:
         """Add the gradient to a weight's momentum. Returns Nesterov's direction."""
@@ -97,8 +106,9 @@ class Muon(torch.optim.Optimizer):
             torch._foreach_mul_(vectors, kept)
         torch._foreach_addcdiv_(vectors, directions, norms, lengths)
 
-    def _update_matrices(self, weights: list[Tensor], side: int, rate: float, kept: float) -> None:
+    def _update_matrices(self, weights: list[Tensor], rate: float, kept: float) -> None:
         """Their Gram matrices have one side. Each direction is multiplied while it is in the cache."""
+        side = _measure_gram_side(weights[0])
         grams = weights[0].new_empty(len(weights), side, side)
         directions = []
         for weight, gram in zip(weights, grams.unbind(), strict=True):

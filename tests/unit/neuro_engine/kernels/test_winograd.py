@@ -14,7 +14,7 @@ from neuro_engine.threads import use_threads
 CONV, TRANSPOSED = ConvSynapse(1, 1), ConvTransposeSynapse(1, 1)
 # Images, inputs, outputs, rows, columns: squares that are cut off, one square an image, several blocks, two chunks,
 # few channels
-SHAPES = [(2, 48, 16, 13, 18), (19, 80, 80, 4, 4), (1, 144, 32, 15, 12), (3, 48, 48, 23, 31), (3, 16, 32, 9, 14)]
+SHAPES = [(2, 48, 16, 13, 18), (19, 80, 96, 4, 4), (1, 144, 32, 15, 12), (3, 48, 48, 23, 31), (3, 16, 32, 9, 14)]
 
 
 @pytest.fixture(autouse=True)

@@ -45,11 +45,13 @@ def test_results_and_counts_are_those_of_the_layers(seed, width, monkeypatch):
         assert list_sizes(a) == list_sizes(b)
 
 
-def test_bits_do_not_depend_on_threads():
+@pytest.mark.parametrize(("width", "copies"), [(64, 1), (96, 5)])  # only the larger wakes the threads for each pass
+def test_bits_do_not_depend_on_threads(width, copies):
     results = []
     for threads in (3, 1):
         use_threads(threads)
-        results.append(run_passes(train_in_kernel, *draw_graph(0, 64)))
+        network, x = draw_graph(0, width)
+        results.append(run_passes(train_in_kernel, network, x.repeat(copies, 1, 1, 1)))
     torch.testing.assert_close(results[0][:2], results[1][:2], rtol=0, atol=0)
 
 
@@ -96,6 +98,19 @@ def test_a_frozen_layer_needs_no_gradient_beside_layers_that_learn():
     convs[1].requires_grad_(False)
     found = [(w.mean().item(), b.mean().item(), w.requires_grad) for w, b in list_synapse_weights(convs)]
     assert found == [(0, 0, True), (1, -1, False), (2, -2, True)]
+
+
+def test_muon_gives_the_same_bits_on_any_number_of_threads():
+    results = []
+    for threads in (3, 1):
+        use_threads(threads)
+        torch.manual_seed(0)
+        weights = [torch.ones(shape) for shape in [(64, 64, 3, 3)] * 13 + [(16, 48, 3, 3), (64,)]]
+        for weight in weights:
+            weight.grad = torch.randn(weight.shape)
+        Muon(weights, 0.1, 0.01).step()
+        results.append(weights)
+    torch.testing.assert_close(*results, rtol=0, atol=0)
 
 
 def test_muon_changes_each_weight_as_if_it_were_alone():
