@@ -19,6 +19,7 @@ has no memory. With `synapse_leak` it is the current-based LIF, with `adaptation
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from itertools import pairwise
 
 import torch
@@ -242,7 +243,9 @@ def fire_backward(
     grad_leak = None
     if leak is not None:
         pairs = zip(membrane, thresholds, strict=True)
-        states = (after_reset(h.to(dtype), count_spikes(h, threshold, neuron), neuron) for h, threshold in pairs)
+        # With a gain of 1 - leak, the current is found from h, which has also lost a late reset
+        early = replace(neuron, reset_after_leak=False) if neuron.decay_input else neuron
+        states = (after_reset(h.to(dtype), count_spikes(h, threshold, neuron), early) for h, threshold in pairs)
         grad_leak = _leak_gradient(grad_membrane, membrane, states, neuron, leak)
     return _current_gradient(grad_membrane, gain, neuron), grad_leak
 

@@ -24,6 +24,7 @@ NEURONS = [
     LIF(0.6, reset="soft", adaptation=0.3, detach_reset=False, reset_by=0.7),
     LIF(0.7, learn_leak=True, detach_reset=False),
     LIF(0.6, gain=2.0, learn_leak=True, decay_input=True, synapse_leak=0.3),
+    LIF(0.6, gain=2.0, reset="soft", learn_leak=True, decay_input=True, reset_after_leak=True),
     LIF(0.7, reset="soft", learn_leak=True, reset_after_leak=True, leak_by_channel=True, learn_threshold=True),
     LIF(0.7, reset="soft", learn_threshold=True, threshold=0.8, detach_reset=False),
     LIF(0.7, learn_threshold=True),

@@ -187,7 +187,9 @@ def test_leaks_learned_by_channel_or_neuron_have_the_gradient_of_autograd(name, 
 
 
 @pytest.mark.parametrize("shape", [(), (3, 1, 1)], ids=str)
-@pytest.mark.parametrize("changes", [{}, {"reset_by": 0.6, "synapse_leak": 0.3}, {"adaptation": 0.2}], ids=str)
+@pytest.mark.parametrize(
+    "changes", [{}, {"reset_by": 0.6, "synapse_leak": 0.3}, {"adaptation": 0.2}, {"decay_input": True}], ids=str
+)
 def test_a_reset_after_a_learned_leak_has_the_gradient_of_autograd(changes, shape):
     neuron = LIF(0.75, threshold=THRESHOLD, reset="soft", learn_leak=True, reset_after_leak=True, **changes)
     tensors = _tensors(3, (6, 4, 2, 6, 6), (3, 2, 3, 3), scale=4)
