@@ -366,7 +366,7 @@ def _shape_layer(
         and (threshold is None or threshold.numel() == 1)
         and (recurrent is None or (recurrent == channels * 2 and shape[0] > 1 and len(output) == 2))
     )
-    is_readout = spec.surrogate is None and neuron == LIF(neuron.leak, reset="none")
+    is_readout = spec.surrogate is None and neuron == LIF(neuron.leak, neuron.gain, reset="none")
     if not fits or not (is_readout or native.supports_sequence(spec.neuron, spec.surrogate)):
         return None
     membrane, loop = torch.empty(*shape[:2], *output[1:], device="meta"), None
