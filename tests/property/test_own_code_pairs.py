@@ -1,4 +1,4 @@
-"""`load=`, `train=`, `local=` and a strategy object work with each other option, or are refused before the run starts.
+"""`load=`, `train=`, `local=`, a strategy object and `own_forward` work with each other option, or are refused.
 
 These runs are simulated. `tests/e2e/test_own_code.py` has real workers.
 """
@@ -14,6 +14,7 @@ import torch
 from support.common import need
 from support.offline_ray import ADDRESS, need_isolated_ray, start_cluster
 from support.own_round import train
+from support.user_networks.spikes import Triangle
 from torch import nn
 
 import neurofed
@@ -73,14 +74,15 @@ PAIRS = [
     for argument, other in [*itertools.combinations(ARGUMENTS, 2), *itertools.product(ARGUMENTS, OPTIONS)]
     if ARGUMENTS[argument].keys().isdisjoint(CHOICES[other].keys() - {"load"})
 ]
+NEED_WORKERS = ("secure-aggregation", "buffer")
 REFUSED = {
-    *itertools.product(ARGUMENTS, ["secure-aggregation", "buffer"]),  # both need real workers
+    *itertools.product(ARGUMENTS, NEED_WORKERS),
     *itertools.product(["local"], ["baselines", "last_sums"]),
     *itertools.product(["strategy object"], ["top-k", "dp", "late_layers", "max_drop", "last_sums"]),
 }
 
 
-def run(out, *, load=None, train=None, local=(), **options):
+def run(out, *, model=create_net, own_forward=False, load=None, train=None, local=(), **options):
     data = {"clients": PARTS, "test": TEST}
     if load:
         data = {"load": load, "input_shape": (8,)}
@@ -88,8 +90,8 @@ def run(out, *, load=None, train=None, local=(), **options):
             (out / f"parts/worker-{index}").mkdir(parents=True, exist_ok=True)
             (out / f"parts/worker-{index}/part.txt").write_text(str(index))
         options |= {"data": {"site": out / "parts"}, "workers": CLIENTS}
-    settings = {"batch_size": 8, "precision": "fp32", "classes": 3}
-    workload = neurofed.define_workload(create_net, **data, train=train, local=local, **settings)
+    settings = {"batch_size": 8, "precision": "fp32", "classes": 3, "own_forward": own_forward}
+    workload = neurofed.define_workload(model, **data, train=train, local=local, **settings)
     return neurofed.run(workload, rounds=ROUNDS, out=out / "runs", progress=False, **options)
 
 
@@ -139,6 +141,40 @@ def test_a_pair_works_or_is_refused(pair, tmp_path, usual_weights):
         # No round drops by half here, so `max_drop` changes nothing.
         expected = usual_weights() if other == "max_drop" else usual_weights(other)
         torch.testing.assert_close(weights, expected, rtol=0, atol=ROUNDING if argument == "strategy object" else 0)
+
+
+class SpikingNet(nn.Module):
+    """Hand-written neurons, which are converted by default."""
+
+    def __init__(self):
+        super().__init__()
+        self.hidden, self.norm, self.scores = nn.Linear(8, 6, bias=False), nn.BatchNorm1d(6), nn.Linear(6, 3)
+
+    def forward(self, x):
+        current, membrane, spikes, record = self.norm(self.hidden(x)), 0, 0, []
+        for _ in range(3):
+            membrane = 0.5 * membrane * (1 - spikes) + current
+            record.append(spikes := Triangle.apply(membrane - 0.5))
+        return self.scores(torch.stack(record)).mean(0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("other", CHOICES)
+def test_own_forward_trains_as_the_converted_module_does(other, tmp_path):
+    options = CHOICES[other] | {"model": SpikingNet}
+    if other == "dp":
+        need("dp_accounting", "privacy")
+    if other in NEED_WORKERS:
+        with pytest.raises(ConfigError):
+            run(tmp_path, own_forward=True, **options)
+        return
+    own, usual = (run(tmp_path / str(flag), own_forward=flag, **options) for flag in (True, False))
+    assert (own.report["state"], len({row["model_sha256"] for row in own.rounds})) == ("completed", ROUNDS)
+    is_converted = [not any("was not converted" in note for note in x.report["notes"]) for x in (own, usual)]
+    assert is_converted == [False, other not in ("train", "local")]
+    if other != "dp":  # its noise is secret
+        weights = (dict(x.load_into(SpikingNet()).named_parameters()) for x in (own, usual))
+        torch.testing.assert_close(*weights, rtol=0, atol=1e-4)  # a codec may round the other way
 
 
 RAY_ROWS = (
