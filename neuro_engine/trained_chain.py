@@ -25,6 +25,7 @@ from neuro_engine.kernels.crossover import read_setting
 from neuro_engine.kernels.native import training
 from neuro_engine.kernels.native.chain import StageKind
 from neuro_engine.kernels.native.training import ForwardPass
+from neuro_engine.layers.base import LEAK_KEYS
 from neuro_engine.layers.norms import Norm, WeightNorm
 from neuro_engine.layers.shaping import JoinSteps
 from neuro_engine.layers.step_norm import BATCH_NORMS, StepBatchNorm
@@ -194,7 +195,7 @@ class _PreparedChain:
             gain, bias = norm.weight, norm.bias
             described = NormSettings(training.BATCH_NORM, norm.factor, norm.momentum, *by_step)
             self._buffers += (statistics := (norm.running_mean, norm.running_var))
-        leak = find("raw_leak") if find("leak_logit") is None else find("leak_logit")
+        leak = next((x for x in map(find, LEAK_KEYS) if x is not None), None)
         tensors = find("weight"), gain, bias, leak, find("threshold"), find("recurrent_weight")
         for name, x in zip(training.TENSORS, tensors, strict=False):
             if x is None:

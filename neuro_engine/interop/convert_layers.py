@@ -213,7 +213,7 @@ def build_spiking_layer(pending: PendingSynapse, neurons: ConvertedNeurons, *, e
 
 def _copy_neurons(layer: SpikingLayer | NeuronsAlone, neurons: ConvertedNeurons, like: Tensor | None) -> list[Tensor]:
     """Give a layer the tensors of its neurons, and return them. With `like` they get its type and device."""
-    if neurons.raw_leak is not None:
+    if neurons.raw_leak is not None or neurons.leak_tau is not None:
         layer.leak_logit = None
     for key, x in neurons.tensors.items():
         setattr(layer, key, _copy_parameter(x, x if like is None else like))

@@ -37,6 +37,7 @@ class ConvertedNeurons:
         membranes: True if the output is the membrane, also of neurons that fire.
         layer: the whole layer, for other neurons than LIF.
         raw_leak: in place of `leak_logit`, the leak itself. It is clamped to 0..1 where it is used.
+        leak_tau: in place of `leak_logit`, the time constant in steps. The leak is exp(-1 / tau).
     """
 
     neuron: LIF
@@ -49,6 +50,7 @@ class ConvertedNeurons:
     membranes: bool = False
     layer: nn.Module | None = None
     raw_leak: nn.Parameter | None = None
+    leak_tau: nn.Parameter | None = None
 
     @property
     def tensors(self) -> dict[str, nn.Parameter]:

@@ -46,7 +46,10 @@ class _Role(NamedTuple):
 
 
 _THRESHOLD = _Role("threshold", 1.0, -0.5, 3.0)
-_LEAKS = _Role("leak_logit", 1.0, -6.0, 6.0), _Role("leak_logit", -1.0, -6.0, 6.0), _Role("raw_leak", 1.0, -0.3, 1.3)
+_LOGITS = _Role("leak_logit", 1.0, -6.0, 6.0), _Role("leak_logit", -1.0, -6.0, 6.0)
+_TAU = _Role("leak_tau", 1.0, -1.0, 3.5)
+"""Its limits are powers of ten."""
+_LEAKS = *_LOGITS, _Role("raw_leak", 1.0, -0.3, 1.3), _TAU
 _Roles = Mapping[_Role, Term]
 
 
@@ -105,7 +108,8 @@ def _choose_guess(
                     tensors: dict[str, Any] = {role.key: _link_parameter(x, role) for role, x in roles.items()}
                     return replace(guess, recurrent=written.recurrent, **tensors)
     if written.list_parameters():
-        advice = "learn only their threshold and their leak, as `w.sigmoid()` or `beta.clamp(0, 1)`, in a LIF neuron"
+        leaks = "`w.sigmoid()`, `beta.clamp(0, 1)` or `exp(-1 / tau)`"
+        advice = f"learn only their threshold and one leak, as {leaks}, and reset them to 0 or by a fixed amount"
     else:
         advice = "write `mem = leak * mem + current`" + written.fires * ", and reset it to 0 or by a fixed amount"
     raise ValueError(f"cannot convert the neurons{written.line}; the kernels have none that behave so: {advice}")
@@ -226,7 +230,7 @@ def _assign_roles(parameters: Sequence[Term], leak: float) -> Iterator[_Roles]:
     """The ways in which the network's tensors can be the leak and the threshold."""
 
     def list_roles(value: Tensor) -> list[_Role]:
-        leaks = value.sigmoid(), (-value).sigmoid(), value.clamp(0, 1)
+        leaks = value.sigmoid(), (-value).sigmoid(), value.clamp(0, 1), torch.exp(-1 / value)
         return [*(role for role, x in zip(_LEAKS, leaks, strict=True) if _is_close(float(x), leak)), _THRESHOLD]
 
     for roles in product(*(list_roles(term.sample.detach()[0]) for term in parameters[:3])):
@@ -293,7 +297,8 @@ class _Trials:
     def _draw_parameter(self, role: _Role, term: Term) -> Tensor:
         """A fixed tensor has only its present values."""
         if term.parameter is None or term.parameter.requires_grad:
-            return self._draw(role.low, role.high)
+            drawn = self._draw(role.low, role.high)
+            return 10**drawn if role is _TAU else drawn
         values = role.sign * term.parameter.flatten().double()
         return values[torch.randint(len(values), (TRIALS,), generator=self._generator)]
 

@@ -14,7 +14,7 @@ Keys of a layer's `state_dict`, by norm:
 | "none" | `weight`, `bias` |
 
 A learned leak adds `leak_logit`, a recurrent layer adds `recurrent_weight`. A readout has `weight` and `bias`. The
-layers that `federate` converts may have `raw_leak` in place of `leak_logit`, and `recurrent_bias`. In a
+layers that `federate` converts may have `raw_leak` or `leak_tau` for `leak_logit`, and `recurrent_bias`. In a
 `SpikingNetwork` the keys begin with `layers.NAME.`, and in a `Residual` block `body.` or `shortcut.` follows.
 """
 

@@ -21,7 +21,7 @@ from neuro_engine.surrogate import Surrogate
 from neuro_engine.synapse import Synapse
 from neuro_engine.trace import Trace
 
-LEAK_KEYS = ("leak_logit", "raw_leak")
+LEAK_KEYS = ("leak_logit", "raw_leak", "leak_tau")
 """The names under which a layer may store its learned leak. It has at most one of them."""
 StateVariables = dict[str, Tensor]
 """The state of a layer after a time step, by name. Each tensor is (B, ...). A variable that is missing is 0."""
@@ -59,10 +59,12 @@ def apply_mask(x: Tensor, mask: Tensor | None) -> Tensor:
     return x.where(mask.view(*mask.shape, *[1] * (x.dim() - 2)), 0.0)
 
 
-def read_leak(logit: Tensor | None, raw: Tensor | None) -> Tensor | None:
-    """A layer's learned leak. Converted neurons of snnTorch learn no logit, but a raw leak that is clamped to 0..1."""
+def read_leak(logit: Tensor | None, raw: Tensor | None, tau: Tensor | None) -> Tensor | None:
+    """A layer's learned leak. Converted neurons may learn a raw leak that is clamped to 0..1, or a time constant."""
     if logit is not None:
         return torch.sigmoid(logit)
+    if tau is not None:
+        return torch.exp(-1 / tau)
     return None if raw is None else torch.clamp(raw, 0.0, 1.0)
 
 

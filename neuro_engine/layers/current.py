@@ -41,7 +41,7 @@ class Current(nn.Module):
     def __init__(self, layer: SpikingLayer) -> None:
         super().__init__()
         self.layer = layer
-        layer.leak_logit = layer.raw_leak = layer.threshold = None
+        layer.leak_logit = layer.raw_leak = layer.leak_tau = layer.threshold = None
 
     def forward(self, x: Tensor) -> Tensor:
         """Compute the current."""
@@ -78,6 +78,7 @@ class Neurons(EngineLayer):
     stays_in_core = follows_batch_norm = False
     leak_logit: nn.Parameter | None
     raw_leak: nn.Parameter | None
+    leak_tau: nn.Parameter | None
     threshold: nn.Parameter | None
 
     def __init__(self, neuron: LIF | None = None, surrogate: Surrogate | None = None, *, fires: bool = True) -> None:
@@ -89,13 +90,14 @@ class Neurons(EngineLayer):
         logit = torch.logit(torch.tensor(neuron.leak)) if neuron.learn_leak else None
         self.register_parameter("leak_logit", None if logit is None else nn.Parameter(logit))
         self.register_parameter("raw_leak", None)
+        self.register_parameter("leak_tau", None)
         threshold = nn.Parameter(torch.tensor(float(neuron.threshold))) if neuron.learn_threshold else None
         self.register_parameter("threshold", threshold)
 
     @property
     def leak(self) -> Tensor | None:
         """The learned leak, between 0 and 1; None if the leak is fixed."""
-        return read_leak(self.leak_logit, self.raw_leak)
+        return read_leak(self.leak_logit, self.raw_leak, self.leak_tau)
 
     @exclude_from_compile
     def forward(self, current: Tensor) -> Tensor:

@@ -51,6 +51,7 @@ class SpikingLayer(EngineLayer):
     bias: nn.Parameter | None
     leak_logit: nn.Parameter | None
     raw_leak: nn.Parameter | None
+    leak_tau: nn.Parameter | None
     threshold: nn.Parameter | None
 
     def __init__(
@@ -81,13 +82,14 @@ class SpikingLayer(EngineLayer):
             logit = logit.repeat(out_channels, *[1] * (len(features) - 1))
         self.register_parameter("leak_logit", None if logit is None else nn.Parameter(logit))
         self.register_parameter("raw_leak", None)
+        self.register_parameter("leak_tau", None)
         threshold = nn.Parameter(torch.tensor(float(neuron.threshold))) if neuron.learn_threshold else None
         self.register_parameter("threshold", threshold)
 
     @property
     def leak(self) -> Tensor | None:
         """The learned leak, between 0 and 1; None if the leak is fixed."""
-        return read_leak(self.leak_logit, self.raw_leak)
+        return read_leak(self.leak_logit, self.raw_leak, self.leak_tau)
 
     @exclude_from_compile
     def forward(self, x: Tensor) -> Tensor:

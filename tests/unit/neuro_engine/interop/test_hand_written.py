@@ -157,9 +157,15 @@ def sigmoid_leak_and_threshold(own, x, v, u, s):
     return v, u, fire(v - own["threshold"])
 
 
+def time_constant(own, x, v, u, s):
+    leak = torch.exp(-1 / own["tau"])
+    return (v := leak * v * (1 - s) + (1 - leak) * x), u, fire(v - 0.2)
+
+
 @pytest.mark.parametrize(
     ("neurons", "parameters"),
     [
+        (time_constant, {"tau": torch.linspace(2, 20, NEURONS)}),
         (clamped_leak, {"leak": torch.linspace(0.5, 0.9, NEURONS)}),
         (sigmoid_leak_and_threshold, {"leak": 0.8, "threshold": torch.linspace(0.8, 1.2, NEURONS)}),
     ],
@@ -224,6 +230,12 @@ def test_a_learned_leak_with_other_limits_is_not_converted(limit):
     """It behaves as ours until training moves it there."""
     adapted = adapt(Network, vary(lambda own, x, v, s: limit(own["leak"]) * v * (1 - s) + x), leak=0.5)
     assert "`beta.clamp(0, 1)`" in adapted.note
+
+
+@pytest.mark.parametrize("limits", [(1, None), (None, 100)])
+def test_a_learned_time_constant_with_limits_is_not_converted(limits):
+    neurons = vary(lambda own, x, v, s: torch.exp(-1 / own["tau"].clamp(*limits)) * v * (1 - s) + x)
+    assert "`exp(-1 / tau)`" in adapt(Network, neurons, tau=5.0).note
 
 
 def test_neurons_that_change_after_many_calls_are_not_converted():

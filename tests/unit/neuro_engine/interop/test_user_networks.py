@@ -9,10 +9,12 @@ from unittest.mock import patch
 import pytest
 import torch
 import torch.nn.functional as F
+from support import user_networks
 from support.common import need
 from support.places import PEERS
-from support.user_networks import NETWORKS
-from support.user_networks.network import reset_neurons
+from support.user_networks.network import UserNetwork, draw_signal, reset_neurons
+from support.user_networks.spikes import Gaussian
+from torch import nn
 
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
@@ -22,6 +24,31 @@ from neuro_engine.interop.module_copy import copy_module
 from neuro_engine.interop.module_layout import are_mostly_equal
 
 pytestmark = pytest.mark.slow
+
+
+class TimeConstants(nn.Module):
+    """Recurrent neurons that each learn their time constant, and a layer that learns one for all."""
+
+    def __init__(self):
+        super().__init__()
+        self.first, self.back, self.second = nn.Linear(40, 64), nn.Linear(64, 64), nn.Linear(64, 32)
+        self.scores = nn.Linear(32, 5)
+        self.taus, self.tau = nn.Parameter(torch.linspace(1, 6, 64)), nn.Parameter(torch.tensor(3.0))
+
+    def forward(self, x):
+        leaks, leak = torch.exp(-1 / self.taus), torch.exp(-1 / self.tau)
+        v = s = torch.zeros(len(x), 64)
+        u = z = total = 0
+        for frame in x.unbind(1):
+            v = leaks * v + (1 - leaks) * (self.first(frame) + self.back(s)) - 0.5 * s.detach()
+            s = Gaussian.apply(v - 0.5)
+            u = leak * u * (1 - z) + self.second(s)
+            z = Gaussian.apply(u - 1)
+            total = total + self.scores(z)
+        return total / x.shape[1]
+
+
+NETWORKS = user_networks.NETWORKS | {"taus": UserNetwork("taus", TimeConstants, (8, 40), 5, draw_signal)}
 CONVERTED = [name for name, network in NETWORKS.items() if network.converts]
 EXAMPLES, MAX_STEPS, MOMENTUM = 6, 8, 0.9
 LARGEST_CHANGE = 0.02
