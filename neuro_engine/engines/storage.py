@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 
 from neuro_engine.engines.deferred import DeferredReads
-from neuro_engine.kernels import native
+from neuro_engine.kernels import buffers, native
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.precision import Precision
 
@@ -36,15 +36,19 @@ def to_storage(x: Tensor, precision: Precision) -> Tensor:
 
 
 def round_steps(x: Tensor, dtype: torch.dtype) -> Tensor:
-    """Values (T, B, C, ...) rounded to the nearest of a type, without a gradient. Kernels round large ones faster."""
-    if x.dtype == dtype:
-        return x
-    is_large = x.dim() > 2 and x.numel() >= _MIN_ROUNDED
-    if is_large and (x.dtype, dtype) == (torch.float32, torch.float16) and kernels_of(x) is native:
-        if x.movedim(2, -1).is_contiguous():
-            return native.to_half(x.movedim(2, -1))[0].movedim(-1, 2)
-        if x.transpose(0, 1).is_contiguous():
-            return native.round_sequences(x.transpose(0, 1))
+    """Values (T, B, C, ...) rounded to the nearest of a type, without a gradient.
+
+    Large ones go into memory that is reused. If they have the batch first there, the same copy puts the steps first.
+    """
+    if x.dtype != torch.float32 or x.dim() < 3 or x.numel() < _MIN_ROUNDED or kernels_of(x) is not native:
+        return x.to(dtype)
+    is_batch_first = x.transpose(0, 1).is_contiguous() and not x.is_contiguous()
+    if is_batch_first and dtype == torch.float16:
+        return native.round_sequences(x.transpose(0, 1))
+    if is_batch_first:
+        return buffers.empty_strided((x.numel(),), (1,), dtype).view(x.shape).copy_(x.detach())
+    if dtype == torch.float16 and x.movedim(2, -1).is_contiguous():
+        return native.to_half(x.movedim(2, -1))[0].movedim(-1, 2)
     return x.to(dtype)
 
 

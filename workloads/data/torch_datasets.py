@@ -13,6 +13,7 @@ import torch
 from PIL import Image
 from torch import Tensor
 
+from neuro_engine.kernels import buffers
 from neurofed.errors import ConfigError
 from workloads.data.dataset import Indices
 from workloads.data.pil_inputs import ColourImage, FindWhite, GreyImage, convert_image, get_nominal_white
@@ -22,6 +23,7 @@ Pair: TypeAlias = tuple[Any, Any]
 Collate: TypeAlias = Callable[[list[Any]], Any]
 """Makes a batch of examples, as the `collate_fn` of a DataLoader does."""
 _LENGTH_SAMPLES = 32
+_TORCH_TYPES = {np.float32: torch.float32, np.bool_: torch.bool, np.int64: torch.int64}
 _TARGET_COLUMNS = ("label", "labels", "target", "targets", "class", "y")
 
 
@@ -337,7 +339,11 @@ def stack_inputs(inputs: Sequence[Any], *, whole_numbers: bool = False, padding:
     dtype = {"f": np.float32, "b": np.bool_}.get(kind, np.int64)
     arrays: list[np.ndarray[Any, Any]] = [np.asarray(x, dtype) for x in inputs]
     if len(shapes := {x.shape for x in arrays}) == 1:
-        return torch.from_numpy(np.stack(arrays, out=np.empty((len(arrays), *arrays[0].shape), dtype)))
+        # New pages of memory would take longer than the copy
+        flat = buffers.empty_strided((len(arrays) * arrays[0].size,), (1,), _TORCH_TYPES[dtype])
+        batch = flat.view(len(arrays), *arrays[0].shape)
+        np.stack(arrays, out=batch.numpy())
+        return batch
     tensors = [torch.from_numpy(x.copy()) for x in arrays]
     if len({shape[1:] for shape in shapes}) > 1 or not all(shapes):
         raise ConfigError(

@@ -75,7 +75,7 @@ def round_sequences(x: Tensor) -> Tensor:
     if x.dim() < 2:
         raise ValueError(f"sequences: expected (B, T, ...), got {tuple(x.shape)}")
     (batch, steps, *features), x = x.shape, x.contiguous()
-    given, out = flat_pointer("sequences", x, torch.float32), buffers.empty((x.numel(),), torch.float16)
+    given, out = flat_pointer("sequences", x, torch.float32), buffers.empty_strided((x.numel(),), (1,), torch.float16)
     tasks = -(-x.numel() // _ROUNDED_INPUTS)
     call(kernel("round_sequences"), given, batch, steps, math.prod(features), address(out), tasks=tasks)
     return out.view(steps, batch, *features)

@@ -298,6 +298,8 @@ def test_examples_in_the_forms_of_tonic_and_flwr_datasets() -> None:
     (image, _), _ = clients.read([0, 1])
     assert (image.shape, image[:, 0, 0].tolist()) == ((3, 2, 3), pytest.approx([1, 0, 0.2]))
     assert [int(label) for _, label in clients.read([0, 1])] == [0, 1]
+    held = [stack_inputs([np.full(1 << 18, value)] * 2) for value in (1, 2)]  # large ones get reused memory
+    assert [batch.unique().tolist() for batch in held] == [[1], [2]]
     frames = stack_inputs([np.ones((steps, 2), np.int16) for steps in (1, 3)])
     assert frames[..., 0].tolist() == [[1, 0, 0], [1, 1, 1]]
     with pytest.raises(ConfigError, match="ToFrame"):
