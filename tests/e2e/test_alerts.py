@@ -45,7 +45,7 @@ def test_a_lost_board_reaches_the_webhook_and_can_be_forgotten(federation, webho
     board = federation.start(
         "worker", "join", federation.address.splitlines()[0], "--name", "attic", "--state-dir", "state"
     )
-    federation.wait_for_join(board)
+    federation.wait_for_streams(1)
     forget = ["workers", "--forget", "attic", "--json", "--address", federation.address.splitlines()[0]]
     assert "stop or drain it first" in str(CliRunner().invoke(cli, forget).exception)
     board.kill()

@@ -112,7 +112,7 @@ class Federation:
 
     def wait_for_streams(self, count: int) -> None:
         """Wait until the aggregator has the streams of so many workers; one that has joined is yet to open its own."""
-        with AggregatorClient(self.address) as client:
+        with AggregatorClient(self.address.splitlines()[0]) as client:
             self.wait_until(
                 lambda: sum(w.state != WorkerState.WORKER_STATE_LOST for w in client.workers()) >= count,
                 f"{count} streams",
