@@ -17,6 +17,7 @@ from neuro_engine.kernels import build
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(platform.machine() != "x86_64", reason="needs gcc for x86-64")]
 
 FUSED = re.compile(r"\s*(vfn?m(add|sub)|fn?m(add|sub|la|ls)\b)")
+EXACT = "winograd.c"  # its own factors are powers of two, so a fused product has the same bits
 
 
 @functools.cache
@@ -25,6 +26,8 @@ def list_fused_lines(compiler, level):
     need_program(compiler)
     lines = set()
     for source in (*build.ENGINES.sources.glob("*.c"), *build.AGGREGATION.sources.glob("*.c")):
+        if source.name == EXACT:
+            continue
         command = [compiler, *build.options(level), "-fopenmp", "-g1", "-S", "-o", "-", source]
         files = {}
         for instruction in subprocess.check_output(command, text=True).splitlines():
