@@ -10,17 +10,19 @@ typedef struct {
     float *state, *total;   /* [c / LANES][count][LANES] */
 } block;
 
-/* The gradient of the membrane h, from that of its spikes, and from that of the membrane after the reset. */
-INLINE vec find_membrane_gradient(const neuron *n, vec h, vec ds, vec dv) {
+/* The gradient of the membrane h, from that of its spikes, and from that of the membrane after the reset. With
+ * `fuses`, it has the bits of `backward` in neuron.c, and of the GPU's kernel. */
+INLINE vec find_membrane_gradient(const neuron *n, int fuses, vec h, vec ds, vec dv) {
     const vec phi = surrogate(above_threshold(h, n), n);
     if (fires_several(n)) return unfused((n->detach ? ds : ds - unfused(dv * n->drop)) * phi) + dv; /* rounds as neuron.py */
     vec through = n->reset == HARD ? unless_reaching(h, n->threshold, dv) : dv;
     if (!n->detach && n->reset != NONE) through -= unfused(dv * (n->reset == HARD ? h : splat(n->drop))) * phi;
-    return unfused(ds * phi) + through;
+    return (fuses ? ds * phi : unfused(ds * phi)) + through;
 }
 
 /* One register of channels, from channel i on, at step t. Its sums stay in registers. */
-INLINE void run_strip(const neuron *n, const spike_gradients *m, const block *b, int is_pooled, int64_t t, int64_t i) {
+INLINE void run_strip(const neuron *n, int fuses, const spike_gradients *m, const block *b, int is_pooled, int64_t t,
+                      int64_t i) {
     const int64_t c = m->c, from = (t * m->pixels + b->begin) * c + i, first = (m->constant ? 0 : t * m->pixels) + b->begin;
     const int64_t ahead = t ? -m->pixels * c : ((m->steps - 1) * m->pixels + b->count) * c; /* what is read next is far away */
     const int64_t shift = is_pooled ? m->pool->kh : 0; /* a window has 2 or 4 pixels */
@@ -35,7 +37,7 @@ INLINE void run_strip(const neuron *n, const spike_gradients *m, const block *b,
         __builtin_prefetch(by_spike + (ahead >> shift));
         vec h = load_half(m->membrane + at), ds = load_half(by_spike);
         if (is_pooled) ds = select_lanes(m->winners[(uint64_t)at / UNIT] >> (LANES < UNIT ? i % UNIT : 0), ds);
-        const vec dh = find_membrane_gradient(n, h, ds, load_float(state));
+        const vec dh = find_membrane_gradient(n, fuses, h, ds, load_float(state));
         store_float(state, n->leak * dh);
         vec g = unfused(dh * n->gain);
         if (m->constant) store_float(total, g = g + load_float(total));
@@ -48,26 +50,27 @@ INLINE void run_strip(const neuron *n, const spike_gradients *m, const block *b,
     store_float(sums, sum), store_float(sums + c, products);
 }
 
-INLINE void run_block(const neuron n, const spike_gradients m, const block b) {
+INLINE void run_block(const neuron n, int fuses, const spike_gradients m, const block b) {
     for (int64_t t = m.steps - 1; t >= 0; t--)
         for (int64_t i = 0; i < m.c; i += LANES)
-            if (m.pool) run_strip(&n, &m, &b, 1, t, i);
-            else run_strip(&n, &m, &b, 0, t, i);
+            if (m.pool) run_strip(&n, fuses, &m, &b, 1, t, i);
+            else run_strip(&n, fuses, &m, &b, 0, t, i);
 }
 
 /* `run_block` is faster where the compiler knows these settings. */
 SEPARATE void run_known(neuron n, spike_gradients m, block b) {
-    if (is_default(&n) && !m.current && m.nonzeros && !m.constant) {
-        n.reset = HARD, n.detach = 1, n.surrogate = TRIANGLE, m.current = NULL, m.constant = 0;
-        run_block(n, m, b);
+    if (is_default(&n) && !m.current) {
+        n.reset = HARD, n.detach = 1, n.surrogate = TRIANGLE, m.current = NULL;
+        if (m.nonzeros && !m.constant) m.constant = 0, run_block(n, 0, m, b);
+        else run_block(n, 0, m, b);
     } else if (n.surrogate == TRIANGLE && !fires_several(&n)) {
         n.surrogate = TRIANGLE, n.max_spikes = 1;
-        run_block(n, m, b);
+        run_block(n, 1, m, b);
     } else if (n.surrogate == ATAN && !fires_several(&n)) {
         n.surrogate = ATAN, n.max_spikes = 1;
-        run_block(n, m, b);
+        run_block(n, 1, m, b);
     } else {
-        run_block(n, m, b);
+        run_block(n, 1, m, b);
     }
 }
 
