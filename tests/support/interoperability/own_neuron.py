@@ -93,7 +93,7 @@ def _compare(name: str, build: Callable[[], nn.Module], shape: tuple[int, ...], 
 
     with tempfile.TemporaryDirectory() as out:
         inputs, labels = data[:_BATCH]
-        test = TensorDataset(inputs.flip(1), labels)  # a run does not score training examples
+        test = TensorDataset(inputs.flip(-1), labels)  # a run does not score training examples
         neurofed.federate(network, [data], test, rounds=rounds, progress=train_plain_epoch, out=out, own_forward=True)
     plain_s = [end - begin for begin, end in epochs[1:]]
     round_s = [after[0] - before[1] for before, after in itertools.pairwise(epochs)]
