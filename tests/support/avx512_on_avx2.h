@@ -30,7 +30,7 @@ typedef union {
 CONVERSION(widen_halves, __m256i, parts[0], __m512, floats, y.f32[k] = _cvtsh_ss(x.i16[k]))
 CONVERSION(round_floats, __m512, floats, __m256i, parts[0], y.i16[k] = _cvtss_sh(x.f32[k], _MM_FROUND_TO_NEAREST_INT))
 CONVERSION(widen_shorts, __m256i, parts[0], zmm, all, y.i32[k] = x.i16[k])
-CONVERSION(widen_bytes, __m256i, parts[0], zmm, all, (y.i16[k] = x.u8[k], y.i16[16 + k] = x.u8[16 + k]))
+CONVERSION(widen_to_shorts, __m256i, parts[0], zmm, all, (y.i16[k] = x.u8[k], y.i16[16 + k] = x.u8[16 + k]))
 CONVERSION(cut_words, zmm, all, __m256i, parts[0], y.i16[k] = (int16_t)x.i32[k])
 CONVERSION(collect_signs, zmm, all, uint32_t, u32[0], y.u32[0] |= (x.i32[k] < 0) << k)
 CONVERSION(repeat_float, float, f32[0], __m512, floats, y.u32[k] = x.u32[0])
@@ -41,7 +41,7 @@ CONVERSION(repeat_float, float, f32[0], __m512, floats, y.u32[k] = x.u32[0])
 #define _mm512_cvtph_ps widen_halves
 #define _mm512_cvtps_ph(X, TO_NEAREST) round_floats(X)
 #define _mm512_cvtepi16_epi32 widen_shorts
-#define _mm512_cvtepu8_epi16 widen_bytes
+#define _mm512_cvtepu8_epi16 widen_to_shorts
 #define _mm512_cvtepi32_epi16(X) cut_words((zmm)(X))
 #define _mm512_movepi32_mask(X) collect_signs((zmm)(X))
 #define _mm512_cmp_ps_mask(X, Y, PREDICATE) collect_signs(COMPARE##PREDICATE(X, Y))
