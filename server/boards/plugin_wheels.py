@@ -77,7 +77,8 @@ def _list_entry_points(distribution: Distribution) -> list[EntryPoint]:
 
 
 def _find_distribution(name: str) -> Distribution:
-    found = [one for one in distributions() if _list_entry_points(one) and one.name not in (None, "neurofed")]
+    named = (one for one in distributions() if _list_entry_points(one) and "Name" in one.metadata)
+    found = [one for one in named if one.name != "neurofed"]
     for one in found:
         if _normalize(one.name) == _normalize(name):
             return one
