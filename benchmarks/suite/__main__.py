@@ -77,8 +77,17 @@ def store_results(names: Sequence[str], work: Path, benchmarks: Path) -> None:
         raise SystemExit(f"the commit changed while the suite ran ({commits}): run it in a clone of its own")
     (benchmarks / "results").mkdir(exist_ok=True)
     for file in files:
-        shutil.copy(file, benchmarks / "results")
+        stored = benchmarks / "results" / file.name
+        if stored.exists() and (lacking := _list_builds(stored) - _list_builds(file)):
+            print(f"{stored} stays, because this processor lacks {', '.join(sorted(lacking))}; yours is {file}")
+            continue
+        shutil.copy(file, stored)
         (benchmarks / "records" / file.name).unlink(missing_ok=True)
+
+
+def _list_builds(result: Path) -> set[str]:
+    """The builds of the kernels that a result compares. The README quotes each of them."""
+    return {row["build"] for row in json.loads(result.read_text()).get("rows", ()) if "build" in row}
 
 
 def main() -> None:

@@ -42,6 +42,18 @@ def test_only_what_has_not_finished_runs_again(tmp_path, monkeypatch):
         suite.store_results(["a", "b"], work, tree)
 
 
+def test_a_processor_with_fewer_builds_leaves_the_stored_result(tmp_path, capsys):
+    def store(commit, *builds):
+        (tmp_path / "a.json").write_text(json.dumps({"commit": commit, "rows": [{"build": one} for one in builds]}))
+        suite.store_results(["a"], tmp_path, tmp_path)
+        return json.loads((tmp_path / "results/a.json").read_text())["commit"]
+
+    assert store("first", "AVX2") == "first"
+    assert store("second", "AVX-512", "AVX2") == "second"
+    assert store("third", "AVX2") == "second"
+    assert "lacks AVX-512" in capsys.readouterr().out
+
+
 def test_a_repeated_partition_leaves_the_others_of_its_record():
     first, *others = (result for result in writer.load_results() if result["name"] != "suite.skew")
     row = {"record": "skew", "variant": "default", "set": "cifar10", "split": "two classes each", "accuracy": 0.123}
