@@ -1,1 +1,1 @@
-"""How well a standing run follows a changed scene."""
+"""How well a continual run follows a changed scene."""

@@ -1,4 +1,4 @@
-"""A standing run follows a changed scene in one burst: against a new run, and against a central ridge head.
+"""A continual run follows a changed scene in one training cycle: against a new run, and against a central ridge head.
 
 Five boards run the preset `pretrained` as real processes. *Night*: they have 900 photos of waste, and then get 100
 others, made grey, dim and noisy. *Another camera*: they have Office-31's `amazon`, and one then gets five `webcam`

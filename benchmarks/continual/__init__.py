@@ -1,1 +1,1 @@
-"""Continual learning: recovery after a change, predictions during training, and a standing run with restarts."""
+"""Continual learning: recovery after a change, predictions during training, and a continual run with restarts."""

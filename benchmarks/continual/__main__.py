@@ -1,4 +1,4 @@
-"""Continual learning: recovery after a change, predictions during training, and a standing run with restarts.
+"""Continual learning: recovery after a change, predictions during training, and a continual run with restarts.
 
 With --quick, the runs are short, and their numbers mean nothing.
 """

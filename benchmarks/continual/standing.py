@@ -1,4 +1,4 @@
-"""A standing run of 200 rounds, once undisturbed, and once with processes killed at random.
+"""A continual run of 200 rounds, once undisturbed, and once with processes killed at random.
 
 A round is lost if its model differs between the two. Memory is measured in the undisturbed run, because a restart would
 hide a leak, and after the first quarter of the rounds, in which caches fill up.
@@ -65,9 +65,9 @@ def measure(folder: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row],
         lost = rounds - sum(a == b for a, b in zip(expected, fleet.finish("rough"), strict=False))
         repeated = fleet.count("rough", "round_started") - rounds
     return [*memory, {"rounds": rounds, "kills": kills, "rounds_repeated": repeated, "rounds_lost": lost}], [
-        must("standing run with restarts: rounds lost", lost, "==", 0),
-        must("standing run: memory grown, aggregator, MiB", memory[0]["grown_mib"], "<=", _NOISE_MIB),
+        must("continual run with restarts: rounds lost", lost, "==", 0),
+        must("continual run: memory grown, aggregator, MiB", memory[0]["grown_mib"], "<=", _NOISE_MIB),
         must(
-            "standing run: memory grown, worst worker, MiB", max(r["grown_mib"] for r in memory[1:]), "<=", _NOISE_MIB
+            "continual run: memory grown, worst worker, MiB", max(r["grown_mib"] for r in memory[1:]), "<=", _NOISE_MIB
         ),
     ]
