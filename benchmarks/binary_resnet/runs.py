@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import shutil
 import tempfile
 import threading
@@ -85,9 +86,9 @@ class Federation:
 
     @property
     def _folder(self) -> Path:
-        changes = sorted(f"{name}-{Path(value).name[:8]}" for name, value in self.settings.items())
-        changes.append(f"m{self.momentum:g}-s{self.seed}")
-        return self.work / "runs" / "-".join([self.network, self.parts.name, *changes]).lower().replace(".", "_")
+        changes = sorted((name, Path(value).name) for name, value in self.settings.items())
+        digest = hashlib.sha256(repr((changes, self.momentum)).encode()).hexdigest()[:12]  # a run's name is limited
+        return self.work / "runs" / f"{self.network}-{self.parts.name}-{digest}-s{self.seed}"
 
     def validate(self) -> Row:
         """Train, and score on the images that the workers hold out."""

@@ -151,7 +151,8 @@ def measure_worker(training: Training, local_steps: int = 0, scores: Sequence[st
     run.workload, run.preset, run.workers, run.rounds = training.workload, training.preset, 1, 1
     run.local_steps, run.round_timeout_s = local_steps, _DAY_S
     run.settings.update({name: str(value) for name, value in training.settings.items()})
-    with tempfile.TemporaryDirectory() as folder, start_boards(Path(folder), {}, 1) as boards:
+    allowed = [f"--allow={run.settings['folder']}"] if "folder" in run.settings else []
+    with tempfile.TemporaryDirectory() as folder, start_boards(Path(folder), {}, 1, allowed) as boards:
         report = boards.train(run).report
         worker_s, peak_mib = read_usage(boards.processes[1].pid)
     return {"peak_mib": peak_mib, "worker_s": worker_s, **{name: report["final"][name] for name in scores}}
