@@ -1,11 +1,12 @@
 """Uses several CPU threads so that no result depends on their number.
 
-Torch cuts a sum into as many parts as it has threads, which changes the last bits. So torch gets one thread, and the
-engines get all: they cut their work by its shape alone.
+Torch and NumPy cut their work into as many parts as they have threads, which changes the last bits. So they get one
+thread, and the engines get all: they cut their work by its shape alone.
 """
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -13,6 +14,7 @@ from contextvars import ContextVar
 from typing import TypeVar
 
 import torch
+from threadpoolctl import ThreadpoolController
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -30,7 +32,21 @@ def use_threads(count: int) -> None:
 
 @contextmanager
 def borrow_torch_threads() -> Iterator[None]:
-    """Context manager: as `use_threads` with torch's threads, for a program that needs them back."""
+    """Context manager: as `use_threads` with torch's threads, for a program that needs them back.
+
+    NumPy gets one thread meanwhile, as in the command `neurofed`. Otherwise it would read other pixels from a video.
+    """
+    with _move_torch_threads(), _find_openblas().limit(limits=1):
+        yield
+
+
+@functools.cache
+def _find_openblas() -> ThreadpoolController:
+    return ThreadpoolController().select(internal_api="openblas")
+
+
+@contextmanager
+def _move_torch_threads() -> Iterator[None]:
     count = torch.get_num_threads()
     if count == 1:
         yield

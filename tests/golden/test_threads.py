@@ -1,9 +1,11 @@
 """One seed gives one model, with any number of threads."""
 
+import numpy as np
 import pytest
 import torch
 from support.backbones import write_tiny_resnet
 from support.folders import write_image, write_parts, write_recording, write_video
+from threadpoolctl import threadpool_limits
 
 import neurofed
 from neuro_engine.engines import dispatch
@@ -94,3 +96,12 @@ def test_the_engines_get_the_threads_that_torch_lends():
     with borrow_torch_threads(), borrow_torch_threads():
         assert (torch.get_num_threads(), count_threads()) == (1, 3)
     assert torch.get_num_threads() == 3
+
+
+def test_numpy_gives_the_products_of_one_thread_while_a_run_trains():
+    """The reader of videos makes such a product."""
+    shares, changes = (np.random.default_rng(0).random(shape, np.float32) for shape in ((16, 90), (90, 149**2)))
+    with threadpool_limits(1, "blas"):
+        wanted = shares @ changes
+    with threadpool_limits(3, "blas"), borrow_torch_threads():
+        assert np.array_equal(shares @ changes, wanted)
