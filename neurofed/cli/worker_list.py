@@ -102,8 +102,8 @@ def _worker_to_dict(entry: WorkerEntry) -> JsonObject:
         "version": entry.version,
         "device": entry.device,
         "heartbeat_age_s": entry.heartbeat_age_s,
-        "cpu_s": entry.cpu_s,
-        "rss_bytes": entry.rss_bytes,
+        "cpu_s": entry.cpu_s or None,  # only a heartbeat has these two, and a refused worker sends none
+        "rss_bytes": entry.rss_bytes or None,
         "temperature_c": entry.temperature_c if entry.HasField("temperature_c") else None,
         "rested_s": entry.rested_s,
         "data": [offer_to_dict(offer) for offer in entry.data],
@@ -128,7 +128,8 @@ def _format_worker(entry: WorkerEntry) -> str:
         entry.address and f"at {entry.address}",
         entry.last_error and f"last error {units.duration(entry.last_error_age_s)} ago: {one_line(entry.last_error)}",
     ]
-    age, memory = f"{units.duration(entry.heartbeat_age_s)} ago", units.data(entry.rss_bytes)
+    age = f"{units.duration(entry.heartbeat_age_s)} ago"
+    memory = units.data(entry.rss_bytes) if entry.rss_bytes else ""
     return _format_row(entry.name, worker_condition(entry), age, memory, details)
 
 

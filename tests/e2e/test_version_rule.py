@@ -79,6 +79,9 @@ def test_each_side_of_0_9_is_refused_and_its_board_keeps_predicting(federation, 
     assert predict() == answer
     listed = federation.command("workers", "--address", federation.address)
     assert listed.stdout.split()[:2] == ["board", "refused"]
+    assert " 0 B " not in listed.stdout
+    (row,) = json.loads(federation.command("workers", "--address", federation.address, "--json").stdout)
+    assert (row["cpu_s"], row["rss_bytes"]) == (None, None)
     assert f"board {REFUSAL}" in listed.stderr
     assert "invite --upgrade`" in listed.stderr
     assert REFUSAL in federation.wait_for("r", "workers_refused").workers_refused.workers[0].reason

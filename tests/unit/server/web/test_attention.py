@@ -191,3 +191,14 @@ def test_prometheus_fires_the_alerts_of_the_page_and_clears_them(tmp_path: Path,
     (path := tmp_path / "test.yml").write_text(json.dumps({"rule_files": [str(ALERTS_FILE)], "tests": tests}))
     done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_worker_without_a_heartbeat_has_no_memory_and_no_cpu_time(tmp_path: Path) -> None:
+    refused = board("old", state=m.WORKER_STATE_LOST, version="0.9.0", refusal="has neurofed 0.9.0")
+    boards = [refused, board("new", cpu_s=1.5, rss_bytes=4096)]
+    feeds = SimpleNamespace(boards=lambda: boards, list_expiries=list, viewers=0)
+    lines = exposition(None, feeds, tmp_path, "")[0].decode().splitlines()
+    assert [line for line in lines if line.startswith(("neurofed_worker_cpu", "neurofed_worker_resident"))] == [
+        'neurofed_worker_cpu_seconds_total{worker="new"} 1.5',
+        'neurofed_worker_resident_memory_bytes{worker="new"} 4096.0',
+    ]
