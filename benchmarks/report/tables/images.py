@@ -97,6 +97,14 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             spread=("low", "high"),
             show=units.percent,
         ),
+        Table(
+            "What the balancing of classes changes on TrashNet, mean of the seeds",
+            "measured",
+            ("preset", "balancing"),
+            {"accuracy": "accuracy", "balanced_accuracy": "balanced accuracy"},
+            show=units.percent,
+            derive=average("preset", "balancing"),
+        ),
         Table("CPU time of a run, s", "measured", ("mean_of",), {"run_cpu_s": ""}, "set", show=format_whole),
         Table(
             "Bytes that a run transfers, including the backbone",
