@@ -2,7 +2,8 @@
 
 A model trains for a few steps, only so that it predicts several classes. Presets for data sets that must be downloaded
 get digits or generated clips, and the largest networks a part of their width and size; `changed` lists these settings.
-The preset `pretrained` gets the photos of trashnet, and downloads its backbone.
+The preset `pretrained` gets the photos of trashnet, and downloads its backbone. The video presets that train only on
+files are left out, because their graphs need the readers too: `benchmarks.exports` compares such whole exports.
 """
 
 from __future__ import annotations
@@ -53,10 +54,11 @@ class Case(NamedTuple):
 
 
 def list_cases() -> Iterator[Case]:
-    """Every preset that classifies, and every network of the registry."""
+    """Every preset that classifies images or generated clips, and every network of the registry."""
     for workload in _WORKLOADS:
         for preset, settings in registry.load(workload).presets.items():
-            yield Case(workload, preset, _shorten(settings))
+            if workload == _IMAGES or getattr(settings, "data", "") != "own":
+                yield Case(workload, preset, _shorten(settings))
     for name in backbone_names():
         if name != "conv3":
             yield _network_case(name)
