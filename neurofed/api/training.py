@@ -158,6 +158,7 @@ def run(
                 found = find_event_log(folder, str(resume)).parent
                 folder, resume = found.parent, found.name
             if in_process:
+                connections.enter_context(_show_survey(progress))
                 _check_simulation(provided, own, None if resume else run_spec, str(http))
             connections.enter_context(_connect_to_ray(ray, devices))
             local_run = prepare_local_run(
@@ -347,6 +348,12 @@ def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress,
 
 def _choose_echo(progress: Progress) -> Callable[[str], None]:
     return _print_line if progress is True else lambda _line: None
+
+
+def _show_survey(progress: Progress) -> contextlib.AbstractContextManager[None]:
+    from workloads.torch_module.survey_progress import watch_survey
+
+    return watch_survey(_choose_echo(progress))
 
 
 def _follow(client: AggregatorClient, local_run: LocalRun, progress: Progress) -> Snapshot:

@@ -17,6 +17,7 @@ from workloads.data.dataset import Dataset, Indices
 from workloads.data.pil_inputs import FindWhite
 from workloads.data.private.examples import Array, LoadedRow
 from workloads.data.torch_datasets import Collate, Pair, TorchDataset, is_class, split_batch
+from workloads.torch_module.survey_progress import iter_with_progress
 from workloads.torch_module.targets import Label, read_label
 from workloads.training.random_state import preserve_random_state
 
@@ -73,7 +74,7 @@ class SurveyedDataset(TorchDataset):
         indices = list(indices)
         if new := [index for index in indices if index not in self._facts]:
             with preserve_random_state(0):
-                self._facts |= {index: self._inspect(index) for index in new}
+                self._facts |= {index: self._inspect(index) for index in iter_with_progress(new)}
         return [self._facts[index] for index in indices]
 
     def list_rows(self) -> list[LoadedRow]:

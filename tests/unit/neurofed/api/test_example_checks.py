@@ -263,6 +263,18 @@ def test_an_exit_in_a_users_function_fails_the_run_with_its_text(tmp_path, argum
     assert "no licence" in str(raised.value)
 
 
+@pytest.mark.parametrize(
+    ("interval_s", "progress", "is_shown"), [(0, True, True), (0, False, False), (1e9, True, False)]
+)
+def test_a_long_pass_over_the_examples_shows_progress(tmp_path, monkeypatch, capsys, interval_s, progress, is_shown):
+    monkeypatch.setattr("workloads.torch_module.survey_progress._LINE_INTERVAL_S", interval_s)
+    inputs = X[:30].copy()
+    inputs[7] = np.nan
+    with pytest.raises(ConfigError, match="NaN"):
+        neurofed.federate(create_net, [(inputs, Y[:30])], (X[30:], Y[30:]), out=tmp_path, progress=progress)
+    assert ("checking the examples: 20 of 30\n" in capsys.readouterr().out) == is_shown
+
+
 @pytest.mark.slow
 def test_a_new_site_is_scored_and_the_model_takes_the_users_batches(tmp_path):
     for name in ("worker-0", "new"):
