@@ -58,6 +58,8 @@ def _update_upscalers_as_released(patch: pytest.MonkeyPatch, _checks: Any) -> No
     upscalers = "workloads.super_resolution"
     hold = _load_released("integer/graph").GraphConv.hold_for_each_tap
     patch.setattr(f"{upscalers}.integer.graph.GraphConv.hold_for_each_tap", hold, raising=False)
+    local_mean = _load_released("photos/latent").local_mean  # today's sums its gradient in another order
+    patch.setattr(f"{upscalers}.integer.imdn.local_mean", local_mean)
     patch.setattr(f"{upscalers}.integer.imdn.ConvertedConv", _load_released("integer/imdn").ConvertedConv)
     patch.setattr(f"{upscalers}.esrgan.model.SpikingEsrgan", _load_released("esrgan/model").SpikingEsrgan)
     patch.setattr(f"{upscalers}.common.base_task.Muon", _load_released("common/muon").Muon)
