@@ -12,7 +12,7 @@ from neurofed import units
 TABLES: Final[Mapping[str, Sequence[Table]]] = {
     "paper_federation": (
         Table(
-            "Accuracy on the 12,630 test images",
+            "Accuracy on the test images",
             "measured",
             ("variant", "seed"),
             {
