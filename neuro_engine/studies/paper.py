@@ -100,7 +100,7 @@ ACCURACIES: Final = (
         "accuracy, 5 workers, traffic signs",
         "%",
         (94.75,),
-        96.83,
+        96.80,
         Basis.MEASURED,
         f"GTSRB, mean of three seeds; {_OTHER}",
     ),
