@@ -109,7 +109,7 @@ ACCURACIES: Final = (
         "accuracy with new classes, traffic signs",
         "%",
         (92.98,),
-        96.13,
+        96.08,
         Basis.MEASURED,
         f"GTSRB, 32 classes and then 43; {_OTHER}",
     ),
