@@ -14,6 +14,7 @@ from neuro_engine.kernels import choice, native, reference
 from neuro_engine.layers import Flatten, MaxPool2d, SpikingConv2d, SpikingLinear
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
+from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.surrogate import Surrogate
 from neuro_engine.trace import Trace
 
@@ -66,6 +67,35 @@ def test_neurons_have_the_bits_of_the_c_kernels(neuron, surrogate):
         assert _equal(found[0], wanted[0])
         assert _equal(found[2], wanted[2])
         torch.testing.assert_close(found[1].cpu(), wanted[1], rtol=1e-5, atol=1e-4)  # added in another order
+
+
+@pytest.mark.slow
+@same_bits
+@pytest.mark.parametrize(
+    ("neuron", "surrogate", "steps"),
+    [
+        (rounding_neuron(255), Surrogate("rectangle", 1.0), 1),
+        (LIF(0.9, 0.7, 0.6, "soft", False, reset_by=0.3, max_spikes=7), SURROGATES[1], STEPS),
+    ],
+    ids=["rounding", "leaky"],
+)
+@pytest.mark.parametrize("dtype", [torch.float16, torch.float32])
+def test_integer_spikes_have_the_bits_of_the_c_kernels(neuron, surrogate, steps, dtype):
+    current, grad = (_map(seed, steps * BATCH, 24, dtype) for seed in range(2))
+    current *= neuron.max_spikes * neuron.drop / 2
+    current[0, :4, 0, 0] = torch.tensor([0.5, 1.0, 1.5, 2.0])  # on a threshold, and midway between two
+    neurons = steps, neuron, surrogate
+    wanted = native.neuron_forward(current, *neurons, dtype)
+    assert {0, 1, neuron.max_spikes} <= set(wanted[0].unique().tolist())
+    found = fused.neuron_forward(*_there(current), *neurons, dtype)
+    assert all(map(_equal, found, wanted))
+    bits, counts = fused.pack(found[0])
+    assert bits is None
+    assert _equal(counts, reference.count_nonzeros(wanted[0]))
+    grad_current = native.neuron_backward(grad, wanted[1], *neurons)[0]
+    assert _equal(fused.neuron_backward(*_there(grad, wanted[1]), *neurons)[0], grad_current)
+    operands = _there(grad, current, torch.ones(24), torch.zeros(24))
+    assert _equal(fused.neuron_backward_again(*operands, *neurons)[0], grad_current)
 
 
 @pytest.mark.slow

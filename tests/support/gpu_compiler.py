@@ -14,6 +14,7 @@ from triton.runtime.jit import JITFunction
 from neuro_engine.kernels import fused
 from neuro_engine.kernels.native import Geometry
 from neuro_engine.neuron import LIF
+from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.surrogate import Surrogate
 
 SHAPES = ((8, 64, 4, 4), (2, 1))
@@ -66,6 +67,9 @@ def main():
     x = fused.empty((fused.MAX_STEPS, 64, 4, 4), torch.float16, x)
     factors = torch.ones(64)
     fused.neuron_backward_again(x, x, factors, factors, fused.MAX_STEPS, LIF(), surrogate)
+    counting = 2, rounding_neuron(15), surrogate
+    fused.neuron_backward(*fused.neuron_forward(x, *counting, x.dtype)[:2], *counting)
+    fused.neuron_backward_again(x[:2], x[:2], factors, factors, *counting)
     pooled, winner = fused.pool_forward(fused.empty(SHAPES[0], x.dtype, x), 2)
     fused.pool_backward(pooled, winner, SHAPES[0], 2)
     positions = torch.empty(8, 4, 4, dtype=torch.int32)

@@ -9,7 +9,7 @@ import triton
 import triton.language as tl
 from torch import Tensor
 
-from neuro_engine.kernels.fused.bits import cache_bits, cached_bits, pack
+from neuro_engine.kernels.fused.bits import cache_events, find_cached_events, pack
 from neuro_engine.kernels.fused.launch import empty, load, run, tile, tile_map
 from neuro_engine.kernels.native.checks import check_map, pixels
 from neuro_engine.kernels.native.maps import WIDEST_POOL
@@ -57,10 +57,8 @@ def pool_forward(x: Tensor, k: int) -> tuple[Tensor, Tensor]:
     out, winner = empty(shape, x.dtype, x), empty(shape, torch.uint8, x)
     grid, rows, width = tile_map(pixels(shape), c)
     run(_pool, grid, x, out, winner, pixels(shape), c, h, w, k, P=rows, C=width)
-    if cached_bits(x):
-        spikes, _ = pack(out, known=True)
-        assert spikes is not None
-        cache_bits(out, spikes)
+    if (events := find_cached_events(x)) and events.spikes:
+        cache_events(out, pack(out, known=True))
     return out, winner
 
 

@@ -12,7 +12,7 @@ import triton
 import triton.language as tl
 from torch import Tensor
 
-from neuro_engine.kernels.fused.bits import cache_bits, store_bits, sum_by_pixel
+from neuro_engine.kernels.fused.bits import Events, cache_events, store_events, sum_by_pixel
 from neuro_engine.kernels.fused.launch import empty, load, run, tile, tile_map
 from neuro_engine.kernels.native.checks import check_map, check_per_channel, pixels
 from neuro_engine.kernels.native.events import Spikes
@@ -24,7 +24,7 @@ _HARD, _SOFT = tl.constexpr(0), tl.constexpr(1)
 _RESETS = {"hard": 0, "soft": 1, "none": 2}
 _RECTANGLE, _TRIANGLE, _ATAN = tl.constexpr(0), tl.constexpr(1), tl.constexpr(2)
 _SURROGATES = {"rectangle": 0, "triangle": 1, "atan": 2, "fast_sigmoid": 3}
-
+_ROUNDER = tl.constexpr(2.0**23)  # a sum with it has no fraction in binary32
 
 MAX_STEPS = 16
 """Up to so many time steps, `neuron_backward_again` can keep the membranes of a neuron in registers."""
@@ -40,17 +40,42 @@ def _normalise(x, factor, summand, SCALED: tl.constexpr, SHIFTED: tl.constexpr):
 
 
 @triton.jit
-def _after_reset(h, fires, drop, RESET: tl.constexpr):
+def _find_level(h, threshold, drop, top):
+    """Integer spikes have thresholds that are `drop` apart. This is the place of `h` among them, from 0 to `top`."""
+    return tl.minimum(tl.maximum(tl.div_rn(h - threshold, drop), 0.0), top)
+
+
+@triton.jit
+def _fire(h, threshold, drop, top):
+    """The number of spikes. `top` is one less than the most, or None for binary spikes."""
+    spikes = 1.0
+    if top is not None:
+        spikes = tl.floor(_find_level(h, threshold, drop, top)) + 1.0
+    return tl.where(h >= threshold, spikes, 0.0)
+
+
+@triton.jit
+def _above_threshold(h, threshold, drop, top):
+    """The distance from the nearest threshold."""
+    above = h - threshold
+    if top is not None:
+        nearest = (_find_level(h, threshold, drop, top) + _ROUNDER) - _ROUNDER
+        above -= nearest * drop
+    return above
+
+
+@triton.jit
+def _after_reset(h, spikes, drop, RESET: tl.constexpr):
     if RESET == _HARD:
-        return tl.where(fires, 0.0, h)
+        return tl.where(spikes > 0.0, 0.0, h)
     if RESET == _SOFT:
-        return tl.where(fires, h - drop, h)
+        return h - spikes * drop
     return h
 
 
 @triton.jit
 def _forward(
-    current, scale, shift, spikes, membrane, bits, counts, steps, pixels, c, stride, leak, gain, threshold, drop,
+    current, scale, shift, spikes, membrane, bits, counts, steps, pixels, c, stride, leak, gain, threshold, drop, top,
     CONSTANT: tl.constexpr, RESET: tl.constexpr, P: tl.constexpr, C: tl.constexpr,
 ):  # fmt: skip
     p, i, at, inside = tile(pixels, c, P, C)
@@ -65,18 +90,19 @@ def _forward(
         x = _normalise(load(current, at, inside), factor, summand, scale is not None, shift is not None)
         stored = tl.fma(v, leak, x * gain).to(spikes.dtype.element_ty)
         h = stored.to(tl.float32)  # the neuron compares what is stored
-        fires = (h >= threshold) & inside
+        fired = _fire(h, threshold, drop, top)
         if membrane is not None:
             tl.store(membrane + at, stored, mask=inside)
             membrane += stride
-        tl.store(spikes + at, fires.to(spikes.dtype.element_ty), mask=inside)
-        store_bits(fires, bits, counts, p, pixels, c, P, C)
-        v = _after_reset(h, fires, drop, RESET)
+        tl.store(spikes + at, fired.to(spikes.dtype.element_ty), mask=inside)
+        store_events((h >= threshold) & inside, bits, counts, p, pixels, c, P, C)
+        v = _after_reset(h, fired, drop, RESET)
         if not CONSTANT:
             current += stride
         spikes += stride
         counts += pixels
-        bits += pixels * ((c + 7) // 8)
+        if bits is not None:
+            bits += pixels * ((c + 7) // 8)
 
 
 @triton.jit
@@ -95,16 +121,22 @@ def _surrogate(x, k, m, FAMILY: tl.constexpr):
 
 
 @triton.jit
-def _through_reset(dv, h, phi, threshold, drop, RESET: tl.constexpr, DETACH: tl.constexpr):
-    """The gradient of the membrane before the reset, from that of the membrane after it."""
-    through = dv
-    if RESET == _HARD:
-        through = tl.where(h >= threshold, 0.0, dv)
-    if RESET == _HARD and not DETACH:
-        through = tl.fma(-(dv * h), phi, through)
-    if RESET == _SOFT and not DETACH:
-        through = tl.fma(-(dv * drop), phi, through)
-    return through
+def _through_neuron(ds, dv, h, phi, threshold, drop, top, RESET: tl.constexpr, DETACH: tl.constexpr):
+    """The gradient of the membrane before the reset, from those of the spikes and of the membrane after it."""
+    if top is not None:  # a soft reset, which the C kernels round in another way
+        if not DETACH:
+            ds -= dv * drop
+        dh = ds * phi + dv
+    else:
+        through = dv
+        if RESET == _HARD:
+            through = tl.where(h >= threshold, 0.0, dv)
+        if RESET == _HARD and not DETACH:
+            through = tl.fma(-(dv * h), phi, through)
+        if RESET == _SOFT and not DETACH:
+            through = tl.fma(-(dv * drop), phi, through)
+        dh = tl.fma(ds, phi, through)
+    return dh
 
 
 @triton.jit
@@ -119,8 +151,8 @@ def _store_gradient(g, out, at, inside, nonzeros, p, pixels):
 
 @triton.jit
 def _backward(
-    grad, membrane, out, current, sums, nonzeros, steps, pixels, c, stride, last, leak, gain, threshold, drop, k, m,
-    CONSTANT: tl.constexpr, RESET: tl.constexpr, DETACH: tl.constexpr, FAMILY: tl.constexpr, P: tl.constexpr,
+    grad, membrane, out, current, sums, nonzeros, steps, pixels, c, stride, last, leak, gain, threshold, drop, top,
+    k, m, CONSTANT: tl.constexpr, RESET: tl.constexpr, DETACH: tl.constexpr, FAMILY: tl.constexpr, P: tl.constexpr,
     C: tl.constexpr,
 ):  # fmt: skip
     p, i, at, inside = tile(pixels, c, P, C)
@@ -136,8 +168,8 @@ def _backward(
     dv, total, product = tl.zeros((P, C), tl.float32), tl.zeros((P, C), tl.float32), tl.zeros((P, C), tl.float32)
     for _ in range(steps):
         h = load(membrane, at, inside)
-        phi = _surrogate(h - threshold, k, m, FAMILY)
-        dh = tl.fma(load(grad, at, inside), phi, _through_reset(dv, h, phi, threshold, drop, RESET, DETACH))
+        phi = _surrogate(_above_threshold(h, threshold, drop, top), k, m, FAMILY)
+        dh = _through_neuron(load(grad, at, inside), dv, h, phi, threshold, drop, top, RESET, DETACH)
         dv = dh * leak
         g = dh * gain
         if not CONSTANT:
@@ -161,7 +193,7 @@ def _backward(
 
 @triton.jit
 def _backward_again(
-    grad, current, scale, shift, out, sums, nonzeros, pixels, c, stride, leak, gain, threshold, drop, k, m,
+    grad, current, scale, shift, out, sums, nonzeros, pixels, c, stride, leak, gain, threshold, drop, top, k, m,
     STEPS: tl.constexpr, CONSTANT: tl.constexpr, RESET: tl.constexpr, DETACH: tl.constexpr, FAMILY: tl.constexpr,
     P: tl.constexpr, C: tl.constexpr,
 ):  # fmt: skip
@@ -175,7 +207,7 @@ def _backward_again(
         stored = tl.fma(v, leak, x * gain).to(out.dtype.element_ty)
         membranes += (stored,)  # type: ignore[assignment]
         h = stored.to(tl.float32)
-        v = _after_reset(h, h >= threshold, drop, RESET)
+        v = _after_reset(h, _fire(h, threshold, drop, top), drop, RESET)
         if t < STEPS - 1:
             grad += stride
             if not CONSTANT:
@@ -185,8 +217,8 @@ def _backward_again(
     dv, total, product = tl.zeros((P, C), tl.float32), tl.zeros((P, C), tl.float32), tl.zeros((P, C), tl.float32)
     for back in tl.static_range(STEPS):
         h = membranes[STEPS - 1 - back].to(tl.float32)
-        phi = _surrogate(h - threshold, k, m, FAMILY)
-        dh = tl.fma(load(grad, at, inside), phi, _through_reset(dv, h, phi, threshold, drop, RESET, DETACH))
+        phi = _surrogate(_above_threshold(h, threshold, drop, top), k, m, FAMILY)
+        dh = _through_neuron(load(grad, at, inside), dv, h, phi, threshold, drop, top, RESET, DETACH)
         dv = dh * leak
         g = dh * gain
         grad -= stride
@@ -203,6 +235,12 @@ def _backward_again(
     sums += tl.program_id(0).to(tl.int64) * 2 * c
     tl.store(sums + i, tl.sum(total, 0), mask=i < c)
     tl.store(sums + c + i, tl.sum(product, 0), mask=i < c)
+
+
+def _list_parameters(neuron: LIF) -> tuple[float | None, ...]:
+    """The kernels' arguments from `leak` to `top`."""
+    top = neuron.max_spikes - 1.0 if neuron.max_spikes > 1 else None
+    return float(neuron.leak), float(neuron.gain), float(neuron.threshold), float(neuron.drop), top
 
 
 def _surrogate_factors(surrogate: Surrogate) -> tuple[float, float]:
@@ -236,15 +274,15 @@ def neuron_forward(
     count, c, _ = step_blocks(shape, steps)
     scale, shift = (check_per_channel(name, x, c) for name, x in (("scale", scale), ("shift", shift)))
     spikes, membrane = empty(shape, dtype, current), empty(shape, dtype, current) if keep else None
-    bits = empty((steps * count, -(-c // 8)), torch.uint8, current)
+    bits = empty((steps * count, -(-c // 8)), torch.uint8, current) if neuron.max_spikes == 1 else None
     grid, rows, width = tile_map(count, c)
     counts = empty((grid[1], steps * count), torch.int32, current)
     run(
-        _forward, grid, current, scale, shift, spikes, membrane, bits, counts, steps, count, c, count * c, neuron.leak,
-        neuron.gain, neuron.threshold, neuron.drop, CONSTANT=constant, RESET=_RESETS[neuron.reset], P=rows, C=width,
+        _forward, grid, current, scale, shift, spikes, membrane, bits, counts, steps, count, c, count * c,
+        *_list_parameters(neuron), CONSTANT=constant, RESET=_RESETS[neuron.reset], P=rows, C=width,
     )  # fmt: skip
-    fired = sum_by_pixel(counts)
-    cache_bits(spikes, Spikes(bits, fired.view(shape[0], *shape[2:]), torch.Size(shape)))
+    fired = sum_by_pixel(counts).view(shape[0], *shape[2:])
+    cache_events(spikes, Events(None if bits is None else Spikes(bits, fired, spikes.shape), fired))
     return spikes, membrane, fired.view(steps, -1).sum(1)
 
 
@@ -273,9 +311,8 @@ def neuron_backward(
     nonzeros = empty((grid[1], pixels(out.shape)), torch.int32, membrane)
     run(
         _backward, grid, grad, membrane, out, current, sums, nonzeros, steps, count, c, count * c,
-        (steps - 1) * count * c, neuron.leak, neuron.gain, neuron.threshold, neuron.drop,
-        *_surrogate_factors(surrogate), CONSTANT=constant, RESET=_RESETS[neuron.reset], DETACH=neuron.detach_reset,
-        FAMILY=_SURROGATES[surrogate.name], P=rows, C=width,
+        (steps - 1) * count * c, *_list_parameters(neuron), *_surrogate_factors(surrogate), CONSTANT=constant,
+        RESET=_RESETS[neuron.reset], DETACH=neuron.detach_reset, FAMILY=_SURROGATES[surrogate.name], P=rows, C=width,
     )  # fmt: skip
     return out, sums.sum(0, dtype=torch.float64), sum_by_pixel(nonzeros).view(images, *membrane.shape[2:])
 
@@ -314,8 +351,8 @@ def neuron_backward_again(
     sums = empty((grid[0], 2, c), torch.float32, current)
     nonzeros = empty((grid[1], pixels(out.shape)), torch.int32, current)
     run(
-        _backward_again, grid, grad, current, scale, shift, out, sums, nonzeros, count, c, count * c, neuron.leak,
-        neuron.gain, neuron.threshold, neuron.drop, *_surrogate_factors(surrogate), STEPS=steps, CONSTANT=constant,
+        _backward_again, grid, grad, current, scale, shift, out, sums, nonzeros, count, c, count * c,
+        *_list_parameters(neuron), *_surrogate_factors(surrogate), STEPS=steps, CONSTANT=constant,
         RESET=_RESETS[neuron.reset], DETACH=neuron.detach_reset, FAMILY=_SURROGATES[surrogate.name], P=rows, C=width,
     )  # fmt: skip
     return out, sums.sum(0, dtype=torch.float64), sum_by_pixel(nonzeros).view(out.shape[0], *out.shape[2:])

@@ -31,10 +31,10 @@ class NeuronStruct(ctypes.Structure):
 
 
 def supports(neuron: LIF, surrogate: Surrogate | None, *, gpu: bool = False) -> bool:
-    """True if the kernels support this neuron and its surrogate. Those for GPUs have fewer, and one spike."""
+    """True if the kernels support this neuron and its surrogate. Those for GPUs have fewer surrogates."""
     if neuron.synapse_leak or neuron.adaptation or neuron.learn_leak or not supports_sequence(neuron, surrogate):
         return False
-    return not gpu or (neuron.max_spikes == 1 and surrogate is not None and surrogate.name not in _ONLY_ON_CPUS)
+    return not gpu or (surrogate is not None and surrogate.name not in _ONLY_ON_CPUS)
 
 
 def supports_sequence(neuron: LIF, surrogate: Surrogate | None) -> bool:
