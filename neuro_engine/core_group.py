@@ -26,7 +26,8 @@ from neuro_engine.norm_statistics import measure_norms
 from neuro_engine.optimizer_calls import clear_gradients
 from neuro_engine.precision import FP16, LossScaler
 from neuro_engine.precision import precision as precision_of
-from neuro_engine.replay import Graphs
+from neuro_engine.pure_loss import PureLoss
+from neuro_engine.replay import GraphedStep, Graphs, is_vouched_for
 from neuro_engine.step_state import StepState
 from neuro_engine.trace import Trace
 from neuro_engine.updates import LayerUpdate, RepeatedUpdate, Update
@@ -89,7 +90,7 @@ class CoreGroup:
     Attributes:
         coverage: for a network with other layers than NeuroFed's, what its traces leave out; otherwise None.
         scaler: scales the loss where gradients are stored as float16.
-        graphs: replay the layers on a GPU.
+        graphs: replay the passes on a GPU.
         micro_batch: most examples in memory at once; 0 means a whole batch. The gradients of a batch's parts are added
             up for one update. Batch norms see one part, and the trace counts each part as a batch.
     """
@@ -139,11 +140,12 @@ class CoreGroup:
         size = len(targets) if axis is None else inputs.shape[axis]
         parts = math.ceil(size / self.micro_batch) if self.micro_batch else 1
 
-        def compute_gradients() -> tuple[Tensor, Tensor]:
+        def compute_gradients(step: GraphedStep) -> tuple[Tensor, Tensor]:
             if parts == 1:
-                return self._add_gradients(inputs, targets, loss, 1.0)
+                return self._add_gradients(step, inputs, targets, loss, 1.0)
             pairs = zip(inputs.tensor_split(parts, axis or 0), targets.tensor_split(parts), strict=True)
-            values, outputs = zip(*(self._add_gradients(x, y, loss, len(y) / size) for x, y in pairs), strict=True)
+            shares = [self._add_gradients(step, x, y, loss, len(y) / size) for x, y in pairs]
+            values, outputs = zip(*shares, strict=True)
             return torch.stack(values).sum(), torch.cat(outputs)
 
         return self._run_step(compute_gradients, optimizer, parts, size)
@@ -220,7 +222,11 @@ class CoreGroup:
                 self._count_update(work.trace, optimizer, updated.__contains__)
 
     def _run_step(
-        self, compute_gradients: Callable[[], tuple[Tensor, Tensor]], optimizer: Optimizer, batches: int, examples: int
+        self,
+        compute_gradients: Callable[[GraphedStep], tuple[Tensor, Tensor]],
+        optimizer: Optimizer,
+        batches: int,
+        examples: int,
     ) -> Step:
         """Compute gradients until they are finite or no loss scale can help, and update the weights if they are.
 
@@ -234,12 +240,14 @@ class CoreGroup:
         for repeats in range(_MAX_REPEATS + 1):
             trace = Trace() if self.tracing else None
             clear_gradients(optimizer)
-            with self._record(trace, self.graphs):
-                value, outputs = compute_gradients()
+            step = GraphedStep(self.graphs, trace)
+            with self._record(trace, step):
+                value, outputs = compute_gradients(step)
+            loss, *overflows = step.deferred.read(value, *self.scaler.unscale(optimizer))
             if trace is not None:
                 trace.steps, trace.samples = batches, examples
                 traces.append(trace)
-            applied, loss = self.scaler.step(optimizer), value.item()
+            applied = self.scaler.step(optimizer, overflows)
             if applied or state is None:
                 break
             state.restore_buffers()
@@ -271,17 +279,32 @@ class CoreGroup:
         return cost(trace, self.chip)
 
     def _add_gradients(
-        self, inputs: Tensor, targets: Tensor, loss: Callable[[Tensor, Tensor], Tensor], share: float
+        self, step: GraphedStep, inputs: Tensor, targets: Tensor, loss: Callable[[Tensor, Tensor], Tensor], share: float
     ) -> tuple[Tensor, Tensor]:
         """Forward and backward for a share of a batch. Returns its share of the loss, and its outputs."""
-        outputs = self.network(inputs)
-        value = loss(outputs, targets) if share == 1 else loss(outputs, targets) * share
+        if isinstance(loss, PureLoss) and (gpu := self._find_whole_gpu()):
+            value, outputs = step.run_with_loss(self.network, loss, inputs, targets, gpu)
+        else:
+            outputs = self.network(inputs)
+            value = loss(outputs, targets)
+        if share != 1:
+            value = value * share
         self.scaler.scale(value).backward()
         return value.detach(), outputs.detach()
 
-    def _record(self, trace: Trace | None, graphs: Graphs | None = None) -> AbstractContextManager[None]:
+    def _find_whole_gpu(self) -> torch.device | None:
+        """The GPU of the layers, if it can also compute all else that the network does."""
+        if self.coverage is not None:
+            return None
+        network = cast("SpikingNetwork", self.network)
+        if (gpu := network.layers._gpu) is None or not is_vouched_for(network) or network._parameters:
+            return None
+        others = (module for module in network.children() if module is not network.layers)
+        return None if any(list(module.parameters()) for module in others) else gpu
+
+    def _record(self, trace: Trace | None, step: GraphedStep | None = None) -> AbstractContextManager[None]:
         if isinstance(self.network, SpikingNetwork):
-            return self.network.recording(trace, graphs)
+            return self.network._record(trace, step)
         assert self.coverage is not None
         return record_module(self.network, trace, self.coverage, self.precision)
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from functools import cached_property, partial
+from contextlib import AbstractContextManager, contextmanager
+from functools import cached_property
 
 import torch
 from torch import Tensor, nn
@@ -19,7 +19,7 @@ from neuro_engine.meter.other_modules import bypasses_meter
 from neuro_engine.module_snapshot import read_once
 from neuro_engine.plain_chain import predict_at_once
 from neuro_engine.precision import FP32, Precision, precision
-from neuro_engine.replay import Graphs
+from neuro_engine.replay import GraphedStep
 from neuro_engine.trace import Trace
 from neuro_engine.trained_chain import train_at_once
 from neuro_engine.uncounted import find_uncounted_layers, has_foreign_layers
@@ -83,17 +83,20 @@ class SpikingNetwork(nn.Module):
             output = train_at_once(chain, x)
         return chain(x) if output is None else output
 
-    @contextmanager
-    def recording(self, trace: Trace | None, graphs: Graphs | None = None) -> Iterator[None]:
+    def recording(self, trace: Trace | None) -> AbstractContextManager[None]:
         """Context manager: count what the engines do into `trace`. With None nothing is counted.
 
-        On a GPU, the numbers are in the trace at the end of the context. With `graphs`, the layers are replayed there,
-        and the context must be one training step that begins without gradients. Layers of other authors are counted
-        by `neuro_engine.meter`.
+        On a GPU, the numbers are in the trace at the end of the context. Layers of other authors are counted by
+        `neuro_engine.meter`.
 
         Raises:
             ValueError: at the end of the context, if weights on a GPU were not finite.
         """
+        return self._record(trace, None)
+
+    @contextmanager
+    def _record(self, trace: Trace | None, step: GraphedStep | None) -> Iterator[None]:
+        """`recording`. In a training step, which begins without gradients, the step's owner reads the numbers."""
         if self.coverage is not None:
             from neuro_engine.meter.step import record_module  # few networks need it
 
@@ -101,12 +104,13 @@ class SpikingNetwork(nn.Module):
                 yield
             return
         chain: Chain = self._modules["layers"]  # type: ignore[assignment]  # a module's attributes are slow
-        deferred = DeferredReads()
+        deferred = step.deferred if step else DeferredReads()
         with counting_into(read_once(self, _list_engine_layers), trace, deferred):
-            if graphs:
-                vars(chain)["_replay"] = partial(graphs.run, chain, trace=trace, deferred=deferred)
+            if step:
+                vars(chain)["_replay"] = step.run_layers
             try:
                 yield
             finally:
                 vars(chain)["_replay"] = None
-            deferred.read()
+            if not step:
+                deferred.read()

@@ -195,7 +195,7 @@ def can_skip_call(chain: layers.Chain, x: Tensor) -> bool:
         return False
     if not isinstance(x, Tensor) or x.dim() < 3 or not x.numel() or x.dtype == torch.float64:
         return False
-    return kernels_of(x) is native and not is_changed(chain)
+    return kernels_of(x) is native and not is_changed(chain) and chain._gpu is None
 
 
 def _divide_plain_chain(chain: layers.Chain, x: Tensor) -> DividedChain:

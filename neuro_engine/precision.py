@@ -14,6 +14,7 @@ sparsity.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import torch
@@ -98,27 +99,18 @@ class LossScaler:
         """Multiply a loss by the scale."""
         return loss * self._scale if self._enabled else loss
 
-    def step(self, optimizer: Optimizer) -> bool:
-        """Unscale the gradients, step the optimizer if they are finite, and adapt the scale.
+    def unscale(self, optimizer: Optimizer) -> Sequence[Tensor | bool]:
+        """Divide the gradients by the scale.
 
         Returns:
-            False after an overflow. Then neither the optimizer nor its hooks have run.
+            For each device, whether a gradient there is not finite. The host does not wait for a GPU's answer.
         """
-        if self._enabled and not self._unscale(optimizer):
-            self._scale, self._good_steps = max(self._scale / 2, _MIN_SCALE), 0
-            return False
-        step_optimizer(optimizer)
-        self._good_steps += 1
-        if self._enabled and self._good_steps == _GROWTH_STEPS:
-            self._scale, self._good_steps = self._scale * 2, 0
-        return True
-
-    def _unscale(self, optimizer: Optimizer) -> bool:
-        """Divide the gradients by the scale. Returns whether all are finite, and waits once for each device."""
+        if not self._enabled:
+            return ()
         found = [p.grad for group in optimizer.param_groups for p in group["params"]]
         everything = [x._values() if x.is_sparse else x for x in found if x is not None]
         if everything and kernels_of(everything[0]) is native and all(map(can_unscale, everything)):
-            return unscale(everything, 1 / self._scale)
+            return [not unscale(everything, 1 / self._scale)]
         groups: dict[tuple[torch.device, torch.dtype], list[Tensor]] = {}
         for values in everything:
             groups.setdefault((values.device, values.dtype), []).append(values)
@@ -126,4 +118,19 @@ class LossScaler:
         for (device, _), gradients in groups.items():
             inverse = torch.full_like(overflows[device], 1 / self._scale)
             torch._amp_foreach_non_finite_check_and_unscale_(gradients, overflows[device], inverse)
-        return not any(overflow.item() for overflow in overflows.values())
+        return list(overflows.values())
+
+    def step(self, optimizer: Optimizer, overflows: Sequence[Tensor | float]) -> bool:
+        """Step the optimizer unless `unscale` has found an overflow, and adapt the scale.
+
+        Returns:
+            False after an overflow. Then neither the optimizer nor its hooks have run.
+        """
+        if any(overflows):
+            self._scale, self._good_steps = max(self._scale / 2, _MIN_SCALE), 0
+            return False
+        step_optimizer(optimizer)
+        self._good_steps += 1
+        if self._enabled and self._good_steps == _GROWTH_STEPS:
+            self._scale, self._good_steps = self._scale * 2, 0
+        return True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import torch
-from torch import nn
+from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 
@@ -29,11 +29,25 @@ class StepState:
         """Remember the current state."""
         self._draws = [generator.get_state() for generator in self._generators]
         self._buffers = [
-            (module, name, buffer, buffer.detach().clone())
+            (module, name, buffer, saved)
+            for (module, name, buffer), saved in zip(self._list_buffers(), self.copy_buffers(), strict=True)
+        ]
+
+    def _list_buffers(self) -> list[tuple[nn.Module, str, Tensor]]:
+        return [
+            (module, name, buffer)
             for module in self._modules
             for name, buffer in module._buffers.items()
             if buffer is not None and buffer.layout == torch.strided and not is_lazy(buffer)
         ]
+
+    def copy_buffers(self) -> list[Tensor]:
+        """The values that the buffers have now."""
+        return [buffer.detach().clone() for *_, buffer in self._list_buffers()]
+
+    def has_drawn(self) -> bool:
+        """Whether a generator has given random numbers since the state was saved."""
+        return not all(map(torch.equal, self._draws, (generator.get_state() for generator in self._generators)))
 
     def restore_buffers(self) -> None:
         """Give the buffers their saved values, also those that a module has replaced with new tensors."""

@@ -8,7 +8,7 @@ are not zero. They take count maps: the number of non-zero channels of each grou
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from functools import lru_cache, reduce
+from functools import cache, lru_cache, reduce
 from typing import ClassVar, NamedTuple, Protocol
 
 import torch
@@ -188,11 +188,17 @@ def _axes(
     return [_connect_axis(*sides, stride, padding, dilation) for sides in zip(inputs, outputs, kernel, strict=True)]
 
 
+@cache
+def _count_partners(by_row: tuple[int, ...], by_column: tuple[int, ...], device: torch.device) -> Tensor:
+    """The partners of each position. They stay in memory, because a CUDA graph cannot copy them from the CPU."""
+    rows, columns = (torch.tensor(along, dtype=torch.float64) for along in (by_row, by_column))
+    return torch.outer(rows, columns).flatten().to(device)
+
+
 def _weighted_ops(counts: Tensor, partners: FanOut) -> Tensor:
     """The operations of counted events (N, G, H, W), by sample: (N,) int64."""
     by_position = counts.squeeze(1) if counts.shape[1] == 1 else counts.sum(1, dtype=torch.int32)
-    times = torch.outer(partners.by_row.to(torch.float64), partners.by_column.to(torch.float64)).flatten()
-    times = times.to(counts.device)
+    times = _count_partners(tuple(partners.by_row.tolist()), tuple(partners.by_column.tolist()), counts.device)
     sums = (by_position.flatten(1).to(torch.float64) @ times).round().to(torch.int64)  # exact below 2^53
     return sums * partners.factor
 

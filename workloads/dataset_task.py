@@ -28,7 +28,7 @@ from workloads.registry import MIN_PARTITION_SIZE
 from workloads.samples import describe_prediction
 from workloads.settings import ClassificationSettings, DatasetSettings, require
 from workloads.task import BaseTask, Loss, M, RoundContext, as_task, evaluation_mode
-from workloads.training.balancing import BalancedLoss, adjust_loss
+from workloads.training.balancing import BalancedLoss, adjust_loss, create_cross_entropy
 from workloads.training.optimizers import create_optimizer
 
 S = TypeVar("S", bound=DatasetSettings)
@@ -263,7 +263,9 @@ class ClassificationTask(DatasetTask[C, M, Labelled]):
         """`loss`, adjusted to the setting `class_sizes`, or with `balance_classes` to the worker's own classes."""
         if not self.settings.balance_classes:
             adjusts = self._class_sizes and self.has_adjustable_loss
-            return adjust_loss(self.loss, self._class_sizes) if adjusts else self.loss
+            is_plain = getattr(self.loss, "__func__", None) is ClassificationTask.loss
+            loss = create_cross_entropy() if is_plain else self.loss
+            return adjust_loss(loss, self._class_sizes) if adjusts else loss
         labels = self.data.train.labels[self._divide_once(context.partitions).indices[context.partition]]
         if len(np.unique(labels)) == 1:
             warn_once(

@@ -1,34 +1,29 @@
-"""Facts about the machine, the kernels' tests, and whether equal work gives equal bits."""
+"""Facts about the machine, and the tests that need a GPU or imitate one elsewhere."""
 
 from __future__ import annotations
 
-import hashlib
-import re
+import os
 import subprocess
 import sys
-import tempfile
-from dataclasses import replace
+from collections import Counter
+from dataclasses import dataclass
 from importlib.util import find_spec
 from pathlib import Path
+from xml.etree import ElementTree
 
 import torch
-import torch.nn.functional as F
 from support.results import must
 
-from benchmarks.gpu.parts import PartResult
-from benchmarks.support.snn import ours
-from benchmarks.support.snn.nets import NETS, batch, sgd
-from neuro_engine.chip import Chip
-from neuro_engine.core_group import CoreGroup
-from neuro_engine.device import choose_device, make_deterministic
+from benchmarks.gpu.parts import Bench, PartResult
 from neuro_engine.kernels.choice import kernels_of
 
 _TESTS = Path(__file__).parents[2] / "tests"
-_ROUNDS, _STEPS = 2, 3
+_CORES_PER_PROCESS = 4
 
 
-def describe_machine(device: torch.device, quick: bool) -> PartResult:
+def describe_machine(bench: Bench) -> PartResult:
     """The GPU and the versions of its software."""
+    device = bench.device
     driver = subprocess.run(
         ["nvidia-smi", "--query-gpu=driver_version", "--format=csv,noheader"],
         capture_output=True,
@@ -47,65 +42,33 @@ def describe_machine(device: torch.device, quick: bool) -> PartResult:
     return PartResult([row], [must("the Triton kernels serve this GPU", float(row["triton_kernels"]), "==", 1.0)])
 
 
-def run_kernel_tests(device: torch.device, quick: bool) -> PartResult:
-    """The kernels' tests. Here Triton compiles what its interpreter runs on other machines."""
-    return _run_tests("kernels", _TESTS / "property" / "test_fused_kernels.py")
+@dataclass(frozen=True)
+class Tests:
+    """A part of the benchmark: a file of tests."""
+
+    subject: str
+    file: Path
+
+    def __call__(self, bench: Bench) -> PartResult:
+        """The numbers of their outcomes, and the names of those that have not passed."""
+        results = bench.work / "results.xml"
+        processes = (os.cpu_count() or 1) // _CORES_PER_PROCESS
+        options = ["--quiet", "--tb=short", f"--numprocesses={processes}", f"--junitxml={results}"]
+        subprocess.run([sys.executable, "-m", "pytest", *options, self.file], check=False)
+        outcomes = {
+            case.attrib["name"]: next((one.tag for one in case if one.tag in ("failure", "error", "skipped")), "passed")
+            for case in ElementTree.parse(results).iter("testcase")  # noqa: S314
+        }
+        counts = Counter(outcomes.values())
+        others = {name: outcome for name, outcome in outcomes.items() if outcome != "passed"}
+        failed = counts["failure"] + counts["error"] if counts["passed"] else None
+        row = {"tests": self.subject, **counts, "not_passed": others}
+        return PartResult([row], [must(f"failed tests of {self.subject}", failed, "==", 0)])
 
 
-def run_graph_tests(device: torch.device, quick: bool) -> PartResult:
-    """The tests of the graphs: weights and counts are those of steps without. Other machines imitate CUDA for them."""
-    return _run_tests("graphs", _TESTS / "unit" / "neuro_engine" / "replay" / "test_replay.py")
-
-
-def _run_tests(name: str, file: Path) -> PartResult:
-    done = subprocess.run([sys.executable, "-m", "pytest", "-q", file], capture_output=True, text=True, check=False)
-    print(done.stdout[-3000:])
-    numbers = {word: int(n) for n, word in re.findall(r"(\d+) (passed|failed|error)", done.stdout)}
-    failed = numbers.get("failed", 0) + numbers.get("error", 0) if numbers.get("passed") else None
-    return PartResult([{"tests": name, **numbers}], [must(f"failed tests of the {name}", failed, "==", 0)])
-
-
-def same_bits(device: torch.device, quick: bool) -> PartResult:
-    """Whether two processes at the same time, and one that resumes after a round, train the same weights."""
-    with tempfile.TemporaryDirectory() as folder:
-        files = [Path(folder) / name for name in ("first", "second")]
-        pair = [subprocess.Popen(_command(device, file), stdout=subprocess.PIPE, text=True) for file in files]
-        digests = [process.communicate()[0].strip() for process in pair]
-        resumed = subprocess.run([*_command(device, files[0]), "resume"], capture_output=True, text=True, check=False)
-    found = {"first": digests[0], "second": digests[1], "resumed": resumed.stdout.strip()}
-    same = {name: float(digest == found["first"] != "") for name, digest in found.items()}
-    musts = [
-        must("two processes at the same time train the same weights", same["second"], "==", 1.0),
-        must("a resumed training gives the same weights", same["resumed"], "==", 1.0),
-    ]
-    return PartResult([{"digests_of": "weights", **found}], musts)
-
-
-def _command(device: torch.device, file: Path) -> list[str]:
-    return [sys.executable, "-m", "benchmarks.gpu.checks", str(device), str(file)]
-
-
-def _train(device: torch.device, file: Path, *, resume: bool) -> str:
-    """Train two rounds and save the weights after the first, or load these and train the second. Returns a digest."""
-    net = replace(NETS[2], batch=4)
-    torch.manual_seed(0)
-    model = ours.build(net, "batch")
-    if resume:
-        model.load_state_dict(torch.load(file, weights_only=True))
-    model.to(device)
-    group = CoreGroup(model, Chip.load("core20_28nm"))
-    for round_number in range(int(resume), _ROUNDS):
-        optimizer = sgd(model.parameters())
-        group.reset()
-        inputs, targets = (x.to(device) for x in batch(net, seed=round_number))
-        for _ in range(_STEPS):
-            group.train_step(inputs, targets, F.cross_entropy, optimizer)
-        if round_number == 0:
-            torch.save({name: x.cpu() for name, x in model.state_dict().items()}, file)
-    values = b"".join(x.cpu().numpy().tobytes() for x in model.state_dict().values())
-    return hashlib.sha256(values).hexdigest()[:16]
-
-
-if __name__ == "__main__":
-    make_deterministic()
-    print(_train(choose_device(sys.argv[1]), Path(sys.argv[2]), resume=len(sys.argv) > 3))
+TESTS = (
+    Tests("the kernels", _TESTS / "property" / "test_fused_kernels.py"),
+    Tests("the graphs", _TESTS / "unit" / "neuro_engine" / "replay"),
+    Tests("the model families", _TESTS / "unit" / "workloads" / "training" / "test_presets_on_gpu.py"),
+    Tests("runs and users' networks", _TESTS / "e2e" / "test_gpu.py"),
+)

@@ -7,7 +7,7 @@ from typing import Any
 import torch
 from support.results import must
 
-from benchmarks.gpu.parts import PartResult, time_call
+from benchmarks.gpu.parts import Bench, PartResult, time_call
 from neuro_engine.kernels.choice import kernels_of
 from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import atan
@@ -17,9 +17,12 @@ SHAPES = {"32 steps of 64 x 65536 neurons": (32, (2048, 65536)), "4 steps of 128
 _TIMES = 50
 
 
-def measure_kernels(device: torch.device, quick: bool) -> PartResult:
+def measure_kernels(bench: Bench) -> PartResult:
     """The kernels in both directions, on large maps."""
-    found = [measure(name, *shape, device, 5 if quick else _TIMES) for name, shape in SHAPES.items()]
+    for name, shape in SHAPES.items():
+        measure(name, *shape, bench.device, 1)  # compiles
+    with bench.alone():
+        found = [measure(name, *shape, bench.device, 5 if bench.quick else _TIMES) for name, shape in SHAPES.items()]
     musts = [
         must(f"{row['neurons']}, {way.removesuffix('_over_copy')}: bandwidth over that of a copy", share, ">=", 0.8)
         for row in found

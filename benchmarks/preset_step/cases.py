@@ -37,6 +37,7 @@ from workloads.super_resolution.integer.fast import FastUpscaler
 from workloads.task import AnyTask, LocalTraining, as_task, evaluation_mode
 from workloads.tclsta import WORKLOAD as VIDEOS
 from workloads.tclsta.fine_tuned.task import MotionTask
+from workloads.training.device import place
 
 OURS = "NeuroFed"
 PRESET_SIZE, UNTUNED_SIZE = "preset's size", "untuned size"
@@ -158,6 +159,7 @@ def prepare_upscaler(preset: str, setup: Setup) -> Contestants:
     task = as_task(UPSCALERS.prepare(UPSCALERS.settings(preset, changed), 0))
     model = task.build_model()
     task.calibrate(model)
+    place(model)
     training = task.start_round(model.train(), 0, 1, 1)
     batches = list(itertools.islice(training.batches, _PATCHES))
     if isinstance(model, FastUpscaler):
@@ -208,6 +210,7 @@ def _prepare_classifier(task: AnyTask, partitions: int) -> tuple[Contestant, lis
             sums.apply_totals(model, 0, sums.compute(model, 0, 0, partitions, lambda *_: None))
     else:
         task.calibrate(model)
+    place(model)
     training = task.start_round(model.train(), 0, partitions, 1)
     batches = list(training.batches)
     batches = [batch for batch in batches if batch.size == batches[0].size]

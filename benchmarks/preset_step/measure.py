@@ -68,6 +68,7 @@ def profile_step(step: Step) -> Row:
     with (
         patch("neuro_engine.kernels.native.training.call", time_calls("kernels", call)),
         patch("neuro_engine.kernels.native.residual.call", time_calls("kernels", call)),
+        patch.object(LossScaler, "unscale", time_calls("update", LossScaler.unscale)),
         patch.object(LossScaler, "step", time_calls("update", LossScaler.step)),
     ):
         for _ in range(_PROFILED_STEPS):

@@ -22,6 +22,7 @@ from workloads.super_resolution.integer.model import enlarge_bicubically
 from workloads.super_resolution.integer.source import load_tensors
 from workloads.super_resolution.photos.latent import BLOCK
 from workloads.task import Loss
+from workloads.training.device import get_device
 
 LR = 1e-6
 Tensors = Mapping[str, Tensor]
@@ -75,17 +76,21 @@ def _run_blocks(weights: Tensors, blocks: int, x: Tensor) -> Tensor:
 
 def make_upscaler_peer(source: Tensors, enlarge: Enlarge, loss: Loss, batches: Sequence[Batch]) -> Peer:
     """Its filters are kept as matrices with the channels last. So both Muons take them without a copy."""
+    source = {name: x.to(get_device()) for name, x in source.items()}
     filters = {name: x.movedim(1, 3) for name, x in source.items() if x.dim() == 4}
     matrices = {name: x.flatten(1).clone().requires_grad_() for name, x in filters.items()}
     vectors = {name: x.clone().requires_grad_() for name, x in source.items() if name not in filters}
 
-    def compute_loss(batch: Batch, in_bfloat16: bool) -> Tensor:
+    def compute_loss(batch: Sequence[Tensor], in_bfloat16: bool) -> Tensor:
         views = {name: matrices[name].view(x.shape).movedim(3, 1) for name, x in filters.items()}
-        return loss(enlarge(views | vectors, batch.inputs[0], in_bfloat16), batch.targets)
+        return loss(enlarge(views | vectors, batch[0], in_bfloat16), batch[1])
 
     parameters = [*matrices.values(), *vectors.values()]
     of_torch = [
         torch.optim.Muon(matrices.values(), LR, weight_decay=0.0, adjust_lr_fn="match_rms_adamw"),
         torch.optim.Adam(vectors.values(), LR, fused=True),
     ]
-    return Peer(compute_loss, parameters, batches, [Muon(parameters, LR, 0.0)], {"torch's Muon": of_torch})
+    muon = Muon(parameters, LR, 0.0)
+    muon.graph.enabled = False  # the peer's own graph has it
+    pairs = [(batch.inputs[0], batch.targets) for batch in batches]
+    return Peer(compute_loss, parameters, pairs, [muon], {"torch's Muon": of_torch})

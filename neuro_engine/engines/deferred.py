@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import islice
+from typing import NamedTuple
 
 import torch
 from torch import Tensor
@@ -16,31 +17,46 @@ HostValues = tuple[int, ...]
 ReadCallback = Callable[[Sequence[HostValues]], None]
 
 
+class UnreadNumbers(NamedTuple):
+    """Whole numbers on a GPU (N,), and the function that takes them as its only tuple."""
+
+    numbers: Tensor
+    use: ReadCallback
+
+
 class DeferredReads:
-    """Tensors of integers or truth values that the host has not read yet, and the functions that wait for them."""
+    """Tensors that the host has not read yet, and the functions that wait for them."""
 
     def __init__(self) -> None:
         self._waiting: list[tuple[Sequence[Tensor], ReadCallback]] = []
-        self._postponed: list[Callable[[], None]] = []
-
-    def postpone(self, count: Callable[[], None]) -> None:
-        """Call `count` just before the numbers are read. It may add more of them."""
-        self._postponed.append(count)
+        self._checked: list[tuple[Tensor, str]] = []
 
     def add(self, numbers: Sequence[Tensor], use: ReadCallback) -> None:
-        """Call `use` with the values of `numbers` when they are read."""
+        """Call `use` with the values of `numbers`, which are integers, when they are read."""
         self._waiting.append((numbers, use))
 
-    def read(self) -> None:
-        """Read all numbers and call the functions, in the order in which they were added."""
-        if pending := self.take():
-            numbers, use = pending
-            use([tuple(numbers.tolist())])
+    def require_finite(self, number: Tensor, message: str) -> None:
+        """Let `read` raise a `ValueError` with the message unless the scalar is finite."""
+        self._checked.append((number, message))
 
-    def take(self) -> tuple[Tensor, ReadCallback] | None:
-        """Remove all that waits. Returns the numbers as one tensor, and one function for it; None if nothing waits."""
-        while self._postponed:
-            self._postponed.pop(0)()
+    def read(self, *scalars: Tensor | float) -> list[float]:
+        """Read all numbers, and call the functions in the order in which they were added.
+
+        Returns:
+            The values of further scalars, which come with the same copy.
+        """
+        unread = [one for one in (self.take_checks(), self.take_counts()) if one]
+        far = [x for x in scalars if isinstance(x, Tensor) and not x.is_cpu]
+        if not unread and not far:
+            return list(map(float, scalars))
+        parts = [*(one.numbers for one in unread), *(x.reshape(1) for x in far)]
+        values = iter(torch.cat([x.to(parts[0].device, torch.float64) for x in parts]).tolist())  # exact below 2^53
+        for numbers, use in unread:
+            use([tuple(map(int, islice(values, len(numbers))))])
+        return [next(values) if any(x is one for one in far) else float(x) for x in scalars]
+
+    def take_counts(self) -> UnreadNumbers | None:
+        """Remove all that `add` has brought. Returns it as one tensor with one function; None if nothing waits."""
         waiting, self._waiting = self._waiting, []
         if not waiting:
             return None
@@ -52,4 +68,18 @@ class DeferredReads:
             for sizes, use in callbacks:
                 use([tuple(islice(values, size)) for size in sizes])
 
-        return torch.cat([x.to(tensors[0].device) for x in tensors]).to(torch.int64), use_all
+        return UnreadNumbers(torch.cat([x.to(tensors[0].device) for x in tensors]).to(torch.int64), use_all)
+
+    def take_checks(self) -> UnreadNumbers | None:
+        """The same for what `require_finite` has brought."""
+        checked, self._checked = self._checked, []
+        if not checked:
+            return None
+        numbers, messages = zip(*checked, strict=True)
+
+        def raise_first(are_finite: Sequence[HostValues]) -> None:
+            if not all(are_finite[0]):
+                raise ValueError(messages[are_finite[0].index(0)])
+
+        stacked = torch.stack([x.to(numbers[0].device) for x in numbers])
+        return UnreadNumbers(stacked.isfinite().to(torch.int64), raise_first)

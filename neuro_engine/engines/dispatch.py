@@ -131,7 +131,10 @@ def weight_gradient(
     batches = _convert(grad, dtype), operand.dense(dtype)
     parts = _compute_in_parts(lambda part, x: synapse.weight_gradient(part, x, weight_shape), ops, *batches)
     result = reduce(Tensor.add_, parts)
-    return result if dtype == torch.float64 else result.to(torch.float32)
+    if dtype == torch.float64:
+        return result
+    layout = torch.preserve_format if result.is_cpu else torch.contiguous_format  # that of the weights spares a copy
+    return result.to(torch.float32, memory_format=layout)
 
 
 def _convert(x: Tensor, dtype: torch.dtype) -> Tensor:

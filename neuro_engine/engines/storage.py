@@ -72,22 +72,25 @@ def round_weights(weight: Tensor, precision: Precision, deferred: DeferredReads 
         rounded, finite = native.to_half(weight)
     else:
         weight = weight.detach()
-        rounded = weight if weight.dtype == torch.float64 else to_storage(weight, precision)
-        check = torch.isfinite(rounded.sum(dtype=torch.promote_types(rounded.dtype, torch.float32)))
-        if deferred is not None and not check.is_cpu:
-            deferred.add([check], lambda flags: _require_finite(flags[0][0], weight.shape, precision))
+        if to_half and weight.dim() == 4 and not weight.is_cpu:  # cuDNN would reorder them for FP, and again for BP
+            rounded = weight.to(torch.float16, memory_format=torch.channels_last)
+        else:
+            rounded = to_storage(weight, precision)
+        total = rounded.sum(dtype=torch.promote_types(rounded.dtype, torch.float32))
+        if deferred is not None and not total.is_cpu:
+            deferred.require_finite(total, _describe_infinite_weights(weight.shape, precision))
             return rounded
-        finite = bool(check)
-    _require_finite(finite, weight.shape, precision)
+        finite = bool(total.isfinite())
+    if not finite:
+        raise ValueError(_describe_infinite_weights(weight.shape, precision))
     return rounded
 
 
-def _require_finite(finite: int, shape: Sequence[int], precision: Precision) -> None:
-    if not finite:
-        raise ValueError(
-            f"weights {tuple(shape)} contain NaN or infinity in {precision.name}; lower the learning rate, or use fp32 "
-            "if weights are very large"
-        )
+def _describe_infinite_weights(shape: Sequence[int], precision: Precision) -> str:
+    return (
+        f"weights {tuple(shape)} contain NaN or infinity in {precision.name}; lower the learning rate, or use fp32 "
+        "if weights are very large"
+    )
 
 
 def _round_stochastically(x: Tensor) -> Tensor:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Literal, get_args
+from typing import Any, Literal, get_args
 
+import torch
 from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_engine_module
@@ -21,16 +22,22 @@ class Chain(nn.ModuleDict):
         layers: the layers by name, in order.
     """
 
-    _replay: Callable[[Tensor], Tensor | None] | None = None
-    """Runs the layers as a CUDA graph, if it can. A network sets it while `recording`."""
+    _replay: Callable[[Chain, Tensor], Tensor] | None = None
+    """Runs the layers, as a CUDA graph if it can. A network sets it during a training step."""
+    _gpu: torch.device | None = None
+    """Where `move_layers` has put the layers."""
 
     def __init__(self, layers: Mapping[str, nn.Module]) -> None:
         super().__init__(layers)
 
     def forward(self, x: Tensor) -> Tensor:
         """Run the layers on the input (T, B, ...) and return the output of the last one."""
-        if self._replay and (replayed := self._replay(x)) is not None:
-            return replayed
+        run = self._replay or Chain._run_layers
+        if self._gpu is not None and getattr(x, "is_cpu", True):  # a user's module may take `Arguments`
+            return run(self, move_input(x, self._gpu)).cpu()
+        return run(self, x)
+
+    def _run_layers(self, x: Tensor) -> Tensor:
         for layer in self.values():
             x = layer(x)
         return x
@@ -40,6 +47,19 @@ class Chain(nn.ModuleDict):
         for layer in self.values():
             values = follow(layer, values)
         return values
+
+
+def move_layers(chain: Chain, gpu: torch.device) -> None:
+    """Move layers to a GPU. They still take an input from the CPU, and then return their output there."""
+    chain.to(gpu)
+    chain._gpu = gpu
+
+
+def move_input(x: Tensor, gpu: torch.device, **options: Any) -> Tensor:
+    """`x.to(gpu)`. If all time steps of the input share their memory, they do so there, too."""
+    if isinstance(x, Tensor) and x.dim() and x.stride(0) == 0:
+        return x[:1].to(gpu, **options).expand(x.shape)
+    return x.to(gpu, **options)
 
 
 def _as_module(layers: nn.Module | Mapping[str, nn.Module]) -> nn.Module:

@@ -35,8 +35,6 @@ class Backbone(Chain):
         out_channels: C', at the width with which it was built.
     """
 
-    replayable = True
-
     def __init__(self, layers: Mapping[str, nn.Module], spec: BackboneSpec, out_channels: int) -> None:
         super().__init__(layers)
         self.spec, self.out_channels = spec, out_channels

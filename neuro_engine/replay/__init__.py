@@ -1,41 +1,42 @@
-"""Replays the layers of a network as CUDA graphs, so that a GPU does not wait for Python.
+"""Replays the passes of a training step as CUDA graphs, so that a GPU does not wait for Python.
 
-A graph repeats kernels on the same memory, and runs no Python. So it serves only layers that do the same in each step,
-and it is captured again when the layers change. The loss and the optimizer run outside of it.
+A graph repeats kernels on the same memory, and runs no Python. So it is used only after a replay has given the results
+and counts of the plain passes, and it is captured again when a module changes. With a `PureLoss`, it has the whole
+network and the loss. With any other loss, it has the network's layers.
 
-Graphs change neither the weights nor the operation counts. They do not support grouped or dilated convolutions, hooks,
-or `fp16-stochastic`. A module class of your own may set `replayable = True` if it does the same operations in each
-step, and copies nothing from or to the CPU. If it has weights, the meter counts it instead, without graphs.
+Graphs change neither the weights nor the operation counts. They do not support hooks or random numbers. One check
+cannot show what a user's Python does in later steps. So a module class of your own gets no graph, unless it sets
+`replayable = True`. That promises the same operations in each step, and no copy from or to the CPU. If such a class has
+weights, the meter counts it instead, without graphs.
 """
 
 from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
 
 import torch
 from torch import Tensor, nn
+from torch.utils._pytree import tree_leaves
 
-from neuro_engine import layers
+from neuro_engine.built_in import is_engine_module, is_workload_module
+from neuro_engine.chain_modules import is_changed
 from neuro_engine.engines.deferred import DeferredReads
 from neuro_engine.kernels.choice import kernels_of
-from neuro_engine.layers import norms
+from neuro_engine.layers import Chain
 from neuro_engine.layers.base import TemporalLayer
-from neuro_engine.padded_synapse import PaddedConvSynapse
-from neuro_engine.replay.captured import CapturedLayers
+from neuro_engine.layers.blocks import move_input
+from neuro_engine.module_snapshot import read_once
+from neuro_engine.pure_loss import PureLoss
+from neuro_engine.replay.captured import CapturedPasses, Function, RandomPassError
 from neuro_engine.trace import Trace
 
 MAX_GRAPHS = 4
 """Number of inputs that get graphs. Each keeps the memory of a whole training step."""
 _LOG = logging.getLogger(__name__)
-_REPLAYABLE = (
-    *(layers.SpikingConv2d, layers.SpikingConvTranspose2d, layers.SpikingLinear, layers.Readout),
-    *(layers.Chain, layers.Residual, layers.BinaryResidual, nn.Identity, nn.Sequential),
-    *(layers.Graph, nn.ModuleDict, layers.Concatenate),
-    *(layers.MaxPool2d, layers.AvgPool2d, layers.GlobalAvgPool2d, layers.Flatten),
-    *(norms.Norm, norms.WeightNorm, norms.BatchNorm, norms.FrozenAffine),
-)
 
 
 class Graphs:
@@ -49,39 +50,31 @@ class Graphs:
     def __init__(self) -> None:
         self.enabled = os.environ.get("NEUROFED_GRAPHS") != "0"
         self.replays = 0
-        self._state: list[object] = []
+        self._state: object = None
         self._seen: set[Hashable] = set()
-        self._captured: dict[Hashable, CapturedLayers] = {}
+        self._captured: dict[Hashable, CapturedPasses | None] = {}
 
-    def run(self, chain: layers.Chain, x: Tensor, trace: Trace | None, deferred: DeferredReads) -> Tensor | None:
-        """Run the layers by a graph, differentiably. Returns None if there is none for them and this input.
-
-        Args:
-            chain: the layers.
-            x: their input (T, B, ...).
-            trace: the trace of this training step, or None.
-            deferred: where the counts of this training step wait.
-        """
-        if not self.enabled or not torch.is_tensor(x):  # a user's module may take several arguments
+    def _find(
+        self, function: Function, module: nn.Module, inputs: Sequence[Tensor], *, counting: bool
+    ) -> CapturedPasses | None:
+        """The graphs for a call, or None if it must run as it is."""
+        x = inputs[0]
+        if not self.enabled or x.is_cpu or x.requires_grad or not torch.is_grad_enabled() or kernels_of(x) is None:
             return None
-        if x.is_cpu or x.requires_grad or not torch.is_grad_enabled() or kernels_of(x) is None:
+        parts = read_once(module, _inspect_parts)
+        tensors = [*parts.tensors, *_list_tensors(module)]
+        if not parts.are_replayable or not any(tensor.requires_grad for tensor in tensors):
             return None
-        modules = list(chain.modules())[1:]
-        if not all(map(_is_replayable, modules)) or not any(p.requires_grad for p in chain.parameters()):
-            return None
-        if (state := [trace is None, *map(_fingerprint, modules)]) != self._state:
-            self._state, self._seen, self._captured = state, set(), {}
-        captured = self._find_or_capture(chain, x, counting=trace is not None)
-        if captured is None or captured.step is deferred:  # a second pass would overwrite what BP needs of the first
-            return None
-        self.replays += 1
-        return captured.run(x, trace, deferred)
-
-    def _find_or_capture(self, chain: layers.Chain, x: Tensor, *, counting: bool) -> CapturedLayers | None:
-        key = x.shape, x.stride(), x.dtype
+        places = [(tensor.data_ptr(), tensor.requires_grad) for tensor in tensors]
+        if (state := (counting, parts.settings, _read_settings(module), places)) != self._state:
+            self._seen, self._captured = set(), {}
+        self._state = state
+        key = function, *((x.shape, x.stride(), x.dtype) for x in inputs)
         if key in self._seen and key not in self._captured and len(self._captured) < MAX_GRAPHS:
             try:
-                self._captured[key] = CapturedLayers(chain, x, counting=counting)
+                self._captured[key] = CapturedPasses(function, module, inputs, counting=counting)
+            except RandomPassError:
+                self._captured[key] = None
             except RuntimeError as error:
                 _LOG.warning("the GPU trains slower, without CUDA graphs: %s", str(error).partition("\n")[0])
                 self.enabled, self._captured = False, {}
@@ -89,21 +82,97 @@ class Graphs:
         return self._captured.get(key)
 
 
-def _is_replayable(module: nn.Module) -> bool:
-    """True if a module starts the same kernels in each step, and needs nothing of the host. Subclasses may not."""
-    if module._forward_hooks or module._forward_pre_hooks or module._backward_hooks or module._backward_pre_hooks:
-        return False
-    if isinstance(module, layers.EngineLayer) and (
-        module.precision.stochastic or not module.synapse.plain or isinstance(module.synapse, PaddedConvSynapse)
-    ):
-        return False
-    if isinstance(module, TemporalLayer) and module._watched:
-        return False
-    return type(module) in _REPLAYABLE or vars(type(module)).get("replayable") is True
+class GraphedStep:
+    """The passes of one training step, which use the graphs where they can.
+
+    Attributes:
+        trace: the trace of the step, or None.
+        deferred: where the step's numbers wait. Its owner reads them.
+    """
+
+    def __init__(self, graphs: Graphs, trace: Trace | None) -> None:
+        self.trace = trace
+        self.deferred = DeferredReads()
+        self._graphs = graphs
+        self._has_loss = False
+
+    def run_layers(self, chain: Chain, x: Tensor) -> Tensor:
+        """The output of a network's layers for the input (T, B, ...), differentiably."""
+        if self._has_loss or not torch.is_tensor(x):  # a user's module may take several arguments
+            return chain._run_layers(x)
+        return self._run(_run_layers, chain, [x])[0]
+
+    def run_with_loss(
+        self, network: nn.Module, loss: PureLoss, x: Tensor, targets: Tensor, gpu: torch.device
+    ) -> tuple[Tensor, ...]:
+        """The loss of a batch, differentiably, and the network's outputs. The GPU computes all of it."""
+        self._has_loss = True
+        inputs = [move_input(one, gpu, non_blocking=True) for one in (x, targets, *loss.list_arguments(targets))]
+        function = _ForwardWithLoss(loss.compute)
+        return function(network, *inputs) if is_changed(network) else self._run(function, network, inputs)
+
+    def _run(self, function: Function, module: nn.Module, inputs: Sequence[Tensor]) -> tuple[Tensor, ...]:
+        captured = self._graphs._find(function, module, inputs, counting=self.trace is not None)
+        # A second replay in one step would overwrite what BP needs of the first
+        if captured is None or captured.step is self.deferred:
+            return function(module, *inputs)
+        self._graphs.replays += 1
+        return captured.run(inputs, self.trace, self.deferred)
 
 
-def _fingerprint(module: nn.Module) -> object:
-    """What a graph has fixed of a module: its settings, and the places of its tensors."""
+def _run_layers(chain: Chain, x: Tensor) -> tuple[Tensor]:
+    return (chain._run_layers(x),)
+
+
+@dataclass(frozen=True, slots=True)
+class _ForwardWithLoss:
+    compute_loss: Callable[..., Tensor]
+
+    def __call__(self, network: nn.Module, x: Tensor, *arguments: Tensor) -> tuple[Tensor, Tensor]:
+        outputs = network(x)
+        return self.compute_loss(outputs, *arguments), outputs.detach()
+
+
+class _Parts(NamedTuple):
+    """The modules inside a module: whether a graph may stand for their calls, and what it would fix of them."""
+
+    are_replayable: bool
+    settings: list[object]
+    tensors: list[Tensor]
+
+
+def _inspect_parts(module: nn.Module) -> _Parts:
+    parts = list(module.modules())[1:]
+    is_watched = any(is_changed(part) or (isinstance(part, TemporalLayer) and part._watched) for part in parts)
+    tensors = [tensor for part in parts for tensor in _list_tensors(part)]
+    return _Parts(not is_watched and all(map(is_vouched_for, parts)), list(map(_read_settings, parts)), tensors)
+
+
+def is_vouched_for(module: nn.Module) -> bool:
+    """Whether the module's class is ours or torch's, or its author has declared it `replayable`."""
+    kind = type(module)
+    is_ours = is_engine_module(module) or is_workload_module(module)
+    return is_ours or kind.__module__.startswith("torch.nn.modules.") or vars(kind).get("replayable") is True
+
+
+def _list_tensors(module: nn.Module) -> list[Tensor]:
+    return [x for x in (*module._parameters.values(), *module._buffers.values()) if x is not None]
+
+
+def _read_settings(module: nn.Module) -> object:
     settings = [value for name, value in vars(module).items() if name[0] != "_" and name != "trace"]
-    values = (*settings, *module._parameters.values(), *module._buffers.values())
-    return id(module), [(id(v), v.data_ptr(), v.requires_grad) if isinstance(v, Tensor) else v for v in values]
+    values = tree_leaves([settings, _list_tensors(module)])
+    return id(module), [_SameTensor(value) if isinstance(value, Tensor) else value for value in values]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _SameTensor:
+    """Equal for the very same tensor. So a module that keeps a result of each pass is never captured."""
+
+    tensor: Tensor
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _SameTensor) and other.tensor is self.tensor
+
+    def __hash__(self) -> int:
+        return id(self.tensor)

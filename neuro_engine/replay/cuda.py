@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import gc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -12,7 +14,7 @@ class Capturer:
     """Captures graphs that share their memory. They must be replayed in the order of their capture."""
 
     def __init__(self, device: torch.device) -> None:
-        self._device, self._stream = device, torch.cuda.Stream(device)
+        self._device, self._stream = device, _find_capture_stream(device)
         self._pool = torch.cuda.graph_pool_handle()
 
     @contextmanager
@@ -25,15 +27,40 @@ class Capturer:
                 yield
         finally:
             torch.cuda.synchronize(self._device)
+            torch.cuda.empty_cache()  # nor can a graph
 
     @contextmanager
     def capturing(self) -> Iterator[Callable[[], None]]:
-        """Context manager: work is captured instead of done. Gives the function that does it, on the same memory."""
+        """Context manager: work is captured instead of done. Gives the function that does it, on the same memory.
+
+        It does not wait for the GPU or free any memory, as `torch.cuda.graph` would, because each round captures.
+        """
         graph = torch.cuda.CUDAGraph()
-        with (
-            torch.cuda.device(self._device),
-            torch.cuda.stream(self._stream),  # torch does not leave the stream after a capture that failed
+        with torch.cuda.device(self._device), torch.cuda.stream(self._stream), _without_garbage_collection():
             # Other threads may use the GPU meanwhile, to evaluate or to predict
-            torch.cuda.graph(graph, self._pool, self._stream, capture_error_mode="thread_local"),
-        ):
-            yield graph.replay
+            graph.capture_begin(self._pool, capture_error_mode="thread_local")
+            try:
+                yield graph.replay
+            finally:
+                graph.capture_end()
+
+
+@functools.cache
+def _find_capture_stream(device: torch.device) -> torch.cuda.Stream:
+    """One for all captures, because cuBLAS keeps a workspace for each stream."""
+    stream = torch.cuda.Stream(device)  # type: ignore[no-untyped-call]
+    with torch.cuda.stream(stream):
+        torch.ones(2, 2, device=device).mm(torch.ones(2, 2, device=device))  # the workspace must outlive the graphs
+    return stream
+
+
+@contextmanager
+def _without_garbage_collection() -> Iterator[None]:
+    """CUDA forbids destroying an earlier graph during a capture."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()

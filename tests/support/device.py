@@ -92,14 +92,15 @@ def _run(func: Any, args: Any, kwargs: dict[str, Any]) -> Any:
     work = partial(func, *plain[0], **plain[1])
     if _captures and name == "native_batch_norm":  # it changes the running statistics, which only a replay may do
         work = _spare_first_call(work, plain[0][3:5])
-    result = _capture(work, name.endswith("_"), plain) if _captures else work()
+    writes = name.endswith("_") or "out" in kwargs
+    result = _capture(work, writes, plain) if _captures else work()
     if to_cpu or name == "_local_scalar_dense":
         if name != "empty_like":
             host_reads.append(name)
         return result
     if name.endswith("_"):  # in place
         return args[0] if func._schema.returns else None
-    return pytree.tree_map_only(Tensor, Pretended, result)
+    return kwargs["out"] if "out" in kwargs else pytree.tree_map_only(Tensor, Pretended, result)
 
 
 _captures: list[list[Any]] = []
@@ -166,13 +167,16 @@ def pretend() -> Iterator[torch.device]:
         yield DEVICE
 
 
-def use_gpu_kernels(monkeypatch: Any) -> None:
-    """Let the engines treat the device as a GPU. Triton's interpreter runs the kernels, which refuse other tensors."""
+def use_gpu_kernels(monkeypatch: Any, *, idle: bool = False) -> None:
+    """Let the engines treat the device as a GPU. Triton's interpreter runs the kernels, which refuse other tensors.
+
+    If they are `idle`, all their results are 0. The interpreter would take minutes for a deep network.
+    """
     from neuro_engine.engines import dispatch, forward, function, operand
     from neuro_engine.kernels import choice
     from neuro_engine.kernels.fused import bits, counts, launch, maps, neuron, norm, weights
 
-    start = launch.run
+    start, empty = (lambda *_, **__: None) if idle else launch.run, launch.empty
     monkeypatch.setattr("neuro_engine.replay.cuda.Capturer", Capturer)
     # Views share their storage, as on a GPU. The bits of spikes are kept with it
     monkeypatch.setattr(Pretended, "untyped_storage", lambda x: x.held.untyped_storage())
@@ -191,5 +195,7 @@ def use_gpu_kernels(monkeypatch: Any) -> None:
 
     for module in (bits, counts, maps, neuron, norm, weights):
         monkeypatch.setattr(module, "run", run)
+        if idle:
+            monkeypatch.setattr(module, "empty", lambda *given: empty(*given).zero_(), raising=False)
     for module in (choice, dispatch, forward, function, operand):
         monkeypatch.setattr(module, "as_on_gpu", lambda x: x.device == DEVICE)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import numpy as np
 import torch
 
@@ -21,6 +19,7 @@ from workloads.prediction import FileInput
 from workloads.samples import Sample
 from workloads.settings import require
 from workloads.task import Loss, RoundContext, SumsMethod
+from workloads.training.balancing import create_cross_entropy
 from workloads.training.last_sums import create_readout_sums
 
 _TEST_FRAMES = 200
@@ -87,7 +86,7 @@ class ImageClassification(ClassificationTask[Settings, Classifier]):
     def create_loss(self, model: Classifier, context: RoundContext) -> Loss:
         """The training loss, with the setting `label_smoothing`."""
         if smoothing := self.settings.label_smoothing:
-            return partial(torch.nn.functional.cross_entropy, label_smoothing=smoothing)
+            return create_cross_entropy(smoothing)
         return super().create_loss(model, context)
 
     def calibrate(self, model: Classifier) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, NamedTuple
 
 import torch
@@ -23,6 +24,7 @@ from neuro_engine.kernels.native.weights import put_outputs_last
 from neuro_engine.kernels.native.whitened_adam import ConvUpdate, can_update, update_convs
 from neuro_engine.models.pretrained.convolution import ConvertedConv2d
 from neuro_engine.models.pretrained.trainable import InputMoments
+from neuro_engine.replay.updates import UpdateGraph
 
 _DAMPING = 0.1
 """Added to each variance, in units of their mean, so that directions without signal stay small."""
@@ -124,6 +126,7 @@ class WhitenedAdam(Optimizer):
         ]
         super().__init__(groups, {"lr": lr, "weight_decay": weight_decay})
         self._steps = 0
+        self.graph = UpdateGraph()
 
     @torch.no_grad()
     def step(self, closure: Callable[[], Any] | None = None) -> Any:
@@ -132,6 +135,10 @@ class WhitenedAdam(Optimizer):
             loss = closure() if closure else None
         self._steps += 1
         warm_up = min(1.0, self._steps / _WARM_UP_STEPS)
+        self.graph.run(self, partial(self._update, warm_up), warm_up)
+        return loss
+
+    def _update(self, warm_up: float) -> None:
         for group in (group for group in self.param_groups if group["weight_decay"]):
             for parameter in (p for p in group["params"] if p.grad is not None):
                 parameter.mul_(1 - warm_up * group["lr"] * group["weight_decay"])
@@ -140,7 +147,6 @@ class WhitenedAdam(Optimizer):
         for parameter in head["params"]:
             if parameter.grad is not None:
                 parameter.add_(self._compute_change(parameter, parameter.grad, warm_up * head["lr"]))
-        return loss
 
     def _describe_update(self, basis: _Basis, lr: float) -> ConvUpdate | None:
         """None if the convolution has no gradients."""

@@ -11,22 +11,54 @@ A task's own training loop gets this loss from `task.start_round`, not from `tas
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import functools
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 import torch
+import torch.nn.functional as F
 from torch import Tensor
 
+from neuro_engine.pure_loss import PureLoss
 from workloads.data.dataset import Indices
 from workloads.task import Loss
 
 _ABSENT = -1e4
 """In place of the logarithm of 0. Its exponential is exactly 0, and it fits float16."""
+_TUNING_SMOOTHING = 0.1
 
 
 def adjust_loss(loss: Loss, sizes: Sequence[float]) -> Loss:
     """A cross-entropy of log-probabilities (B, ..., classes), balanced for classes of these sizes."""
     offsets = (torch.tensor(sizes, dtype=torch.float64) / max(sizes)).log().float()
-    return lambda outputs, targets: loss((outputs + offsets.to(outputs.device)).log_softmax(-1), targets)
+    if isinstance(loss, PureLoss):
+        return PureLoss(_AdjustedLoss(loss.compute), lambda targets: (offsets, *loss.list_arguments(targets)))
+    return lambda outputs, targets: _AdjustedLoss(loss)(outputs, targets, offsets.to(outputs.device))
+
+
+@dataclass(frozen=True, slots=True)
+class _AdjustedLoss:
+    """A cross-entropy that adds offsets (classes,) to the logits."""
+
+    loss: Callable[..., Tensor]
+
+    def __call__(self, outputs: Tensor, targets: Tensor, offsets: Tensor, *others: Tensor) -> Tensor:
+        return self.loss((outputs + offsets).log_softmax(-1), targets, *others)
+
+
+class _OwnFrequencies:
+    """The frequencies of the classes on one worker in one round."""
+
+    def __init__(self, labels: Indices, classes: int) -> None:
+        self._counts = torch.tensor(labels).bincount(minlength=classes)
+        self._seen = torch.zeros_like(self._counts)
+
+    def find_offsets(self, targets: Tensor) -> Tensor:
+        """Their logarithms, after one more batch."""
+        # `--replay` may bring a class whose files are gone. Its frequency is that in the round's batches so far.
+        self._seen += targets.bincount(minlength=len(self._seen))
+        frequencies = torch.where(self._counts > 0, self._counts / self._counts.sum(), self._seen / self._seen.sum())
+        return frequencies.log().clamp_min(_ABSENT)
 
 
 class BalancedLoss:
@@ -39,27 +71,31 @@ class BalancedLoss:
     """
 
     def __init__(self, loss: Loss, labels: Indices, classes: int) -> None:
-        self._loss, self._counts = loss, torch.tensor(labels).bincount(minlength=classes)
-        self._seen = torch.zeros_like(self._counts)
+        self._loss = _AdjustedLoss(loss)
+        self._frequencies = _OwnFrequencies(labels, classes)
 
     def __call__(self, outputs: Tensor, targets: Tensor) -> Tensor:
         """The mean loss of a batch, from logits or log-probabilities (B, ..., classes)."""
-        # `--replay` may bring a class whose files are gone. Its frequency is that in the round's batches so far.
-        self._seen += targets.bincount(minlength=len(self._seen))
-        frequencies = torch.where(self._counts > 0, self._counts / self._counts.sum(), self._seen / self._seen.sum())
-        return self._loss((outputs + frequencies.log().clamp_min(_ABSENT)).log_softmax(-1), targets)
+        return self._loss(outputs, targets, self._frequencies.find_offsets(targets))
 
 
-def create_tuning_loss(labels: Indices, classes: int, smoothing: float = 0.1) -> Loss:
+@functools.cache
+def create_cross_entropy(smoothing: float = 0.0) -> PureLoss:
+    """The mean cross-entropy of logits, with labels that are smoothed towards equal frequencies."""
+    return PureLoss(functools.partial(F.cross_entropy, label_smoothing=smoothing))
+
+
+def create_tuning_loss(labels: Indices, classes: int) -> Loss:
     """The loss for fine-tuning a backbone on a worker whose examples have these labels.
 
     It is balanced, so that workers with other classes do not pull the features apart. Labels are smoothed towards the
     worker's own frequencies, because the head of the sums already fits most training examples.
     """
+    own = _OwnFrequencies(labels, classes)
     frequencies = torch.tensor(labels).bincount(minlength=classes) / max(1, len(labels))
+    return PureLoss(_AdjustedLoss(_compute_smoothed_loss), lambda targets: (own.find_offsets(targets), frequencies))
 
-    def compute(log_probabilities: Tensor, targets: Tensor) -> Tensor:
-        smoothed = -(log_probabilities @ frequencies).mean()
-        return torch.nn.functional.nll_loss(log_probabilities, targets).lerp(smoothed, smoothing)
 
-    return BalancedLoss(compute, labels, classes)
+def _compute_smoothed_loss(log_probabilities: Tensor, targets: Tensor, frequencies: Tensor) -> Tensor:
+    smoothed = -(log_probabilities @ frequencies).mean()
+    return F.nll_loss(log_probabilities, targets).lerp(smoothed, _TUNING_SMOOTHING)

@@ -5,13 +5,12 @@ Like the number of threads, the device belongs to the process, and is no setting
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from neurofed.errors import UnfitError
 
 if TYPE_CHECKING:
     import torch
-    from torch import Tensor, nn
 
     from neuro_engine.network import SpikingNetwork
 
@@ -60,28 +59,19 @@ def is_cpu() -> bool:
     return not _gpu
 
 
+def get_device() -> torch.device | str:
+    """The device of this process, as torch takes it."""
+    return _gpu[0] if _gpu else "cpu"
+
+
 def place(model: SpikingNetwork) -> None:
     """Move the layers of a network to the device of this process.
 
     They still take their input from the CPU, and return their output there. So tasks need not know the device. What a
-    model computes besides its layers, such as attention over their output, stays on the CPU.
+    model computes besides its layers, such as attention over their output, stays on the CPU. Only a training step with
+    a `PureLoss` runs all of one of our networks on the GPU.
     """
-    if not _gpu:
-        return
-    (gpu,) = _gpu
+    if _gpu:
+        from neuro_engine.layers.blocks import move_layers
 
-    def to_gpu(_layers: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:
-        return tuple(_move_input(x, gpu) for x in inputs)
-
-    def to_cpu(_layers: nn.Module, _inputs: tuple[Any, ...], output: Tensor) -> Tensor:
-        return output.cpu()
-
-    model.layers.to(gpu)
-    model.layers.register_forward_pre_hook(to_gpu)
-    model.layers.register_forward_hook(to_cpu)
-
-
-def _move_input(x: Tensor, gpu: torch.device) -> Tensor:
-    """An input on the GPU. If all its time steps share their memory, they do so there, too."""
-    is_constant = hasattr(x, "stride") and x.stride(0) == 0  # a user's module may take `Arguments`
-    return x[:1].to(gpu).expand(x.shape) if is_constant else x.to(gpu)
+        move_layers(model.layers, _gpu[0])

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-import torch.nn.functional as F
 from torch import Tensor
 
 from benchmarks.support.snn.nets import Net, sgd
@@ -15,6 +14,7 @@ from neuro_engine.core_group import CoreGroup, Step
 from neuro_engine.models import Norm, assemble
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.surrogate import triangle
+from workloads.training.balancing import create_cross_entropy
 
 RATE = 0.08
 """Firing rate to which the networks are calibrated. The target is at most 0.10."""
@@ -60,4 +60,4 @@ class OurTrainer:
 
     def step(self, inputs: Tensor, targets: Tensor) -> Step:
         """Make a training step with the mean cross-entropy."""
-        return self._group.train_step(inputs, targets, F.cross_entropy, self._optimizer)
+        return self._group.train_step(inputs, targets, create_cross_entropy(), self._optimizer)

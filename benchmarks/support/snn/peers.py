@@ -172,11 +172,11 @@ def installed_libraries() -> dict[str, str]:
 class PeerTrainer:
     """Trains a network in another library, with torch's mixed precision."""
 
-    def __init__(self, library: str, net: Net, device: torch.device, *, compiled: bool = False) -> None:
+    def __init__(self, library: str, net: Net, device: torch.device) -> None:
         adapter = ADAPTERS[library]()
         self.model = build(net, adapter)
         self.model.to(device, memory_format=torch.channels_last)  # type: ignore[call-overload]
-        self._run: Run = torch.compile(adapter.run) if compiled else adapter.run
+        self._run: Run = adapter.run
         self._optimizer = sgd(self.model.parameters())
         self._device, self._scaler = device, torch.amp.GradScaler(device.type)
 

@@ -57,7 +57,7 @@ def _standardise_backward(grad, w, gain, mean, inverse, w_grad, gain_grad, n, C:
 def standardise(rows: Tensor, gain: Tensor, epsilon: float) -> tuple[Tensor, Tensor, Tensor]:
     rows = rows.detach().contiguous()
     outputs, fan_in = rows.shape
-    out = torch.empty_like(rows)
+    out = empty(rows.shape, rows.dtype, rows)
     mean, inverse = (empty((outputs,), torch.float32, rows) for _ in range(2))
     factor = check_per_channel("gain", gain, outputs)
     run(_standardise, (outputs,), rows, factor, out, mean, inverse, fan_in, epsilon, C=_WIDTH)
@@ -74,6 +74,6 @@ def standardise_backward(
     factors = [
         check_per_channel(name, x, outputs) for name, x in (("gain", gain), ("mean", mean), ("inverse", inverse))
     ]
-    rows_grad, gain_grad = torch.empty_like(rows), empty((outputs,), torch.float32, rows)
+    rows_grad, gain_grad = empty(rows.shape, rows.dtype, rows), empty((outputs,), torch.float32, rows)
     run(_standardise_backward, (outputs,), grad, rows, *factors, rows_grad, gain_grad, fan_in, C=_WIDTH)
     return rows_grad, gain_grad

@@ -158,7 +158,9 @@ class SpikingResNet(SpikingNetwork):
 
     def forward(self, x: Tensor) -> Tensor:
         """The output of the last stage."""
-        return super().forward(x) if is_changed(self.layers) or self.layers._replay else self.maps(x)[self.stages[-1]]
+        if is_changed(self.layers) or self.layers._replay or self.layers._gpu:
+            return super().forward(x)
+        return self.maps(x)[self.stages[-1]]
 
     def maps(self, x: Tensor) -> dict[int, Tensor]:
         """The output of each stage, by its number."""

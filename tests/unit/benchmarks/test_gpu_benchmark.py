@@ -4,18 +4,16 @@ import argparse
 import json
 import subprocess
 import sys
-from functools import partial
 
 import pytest
 import torch
 
 from benchmarks.gpu import __main__ as main
-from benchmarks.gpu import checks, speed, steps
-from benchmarks.gpu.parts import PartResult
+from benchmarks.gpu import checks, presets, speed, steps
+from benchmarks.gpu.parts import Bench, PartResult, find_ratio
 from benchmarks.support.snn.nets import Net
 from neuro_engine.kernels import choice
 from neuro_engine.models.topology import Conv, Flatten, Pool, Readout
-from neurofed.revision import commit
 
 CPU = torch.device("cpu")
 LAYERS = (Conv(16), Pool(), Conv(32), Pool(), Flatten(), Readout(10))
@@ -35,17 +33,17 @@ def test_without_a_gpu_it_says_what_is_missing(tmp_path):
 
 @pytest.mark.slow
 def test_a_second_call_measures_only_what_is_missing(monkeypatch, tmp_path):
-    origin = {"commit": commit(), "gpu": "H200", "quick": True}
+    origin = {"gpu": "H200", "quick": True}
     asked = []
 
-    def measure(name, options, file, limit_s):
+    def measure(name, options, file):
         asked.append(name)
         if len(asked) != 2:  # the second part fails at first
             file.write_text(json.dumps({"origin": origin, "part": PartResult([{"of": name}], [])._asdict()}))
 
     monkeypatch.setattr(main, "_measure", measure)
     monkeypatch.setattr(torch.cuda, "get_device_name", lambda device: "H200")
-    options = argparse.Namespace(quick=True, json=tmp_path / "gpu.json")
+    options = argparse.Namespace(quick=True, only="", jobs=1, json=tmp_path / "gpu.json")
     assert main._measure_all(options, tmp_path, CPU) == 1
     names = list(main.PARTS)
     assert asked == names
@@ -55,26 +53,41 @@ def test_a_second_call_measures_only_what_is_missing(monkeypatch, tmp_path):
     assert [row["of"] for row in json.loads(options.json.read_text())["rows"]] == names
 
 
+@pytest.fixture
+def bench(monkeypatch, tmp_path):
+    monkeypatch.setattr("benchmarks.gpu.parts.set_up_torch", lambda _: None)  # it would change the other tests
+    monkeypatch.setattr(steps, "set_up_torch", lambda _: None)
+    return Bench(CPU, tmp_path, quick=True)
+
+
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_all_contestants_make_steps(monkeypatch):
-    monkeypatch.setattr(torch, "compile", partial(torch.compile, backend="eager"))  # others take minutes on a CPU
-    job = steps.Job(TINY, {"SpikingJelly": 1.2, steps.COMPILED: 1.1}, memory=0.7)
-    rows, musts = job(CPU, quick=True)
-    assert {str(steps.OURS), str(steps.WEIGHT), str(steps.UNCOUNTED)} <= {row["contestant"] for row in rows}
+def test_all_contestants_make_steps(bench):
+    rows, musts = steps.Job(TINY, {"SpikingJelly": 1.2}, memory=0.7)(bench)
+    assert {str(steps.OURS), str(steps.UNCOUNTED)} <= {row["contestant"] for row in rows}
     assert all(row["median_ms"] > 0 for row in rows)
-    assert [entry["limit"] for entry in musts] == [1.2, 1.1, 1.05, 0.7]
+    assert [entry["limit"] for entry in musts] == [1.2, 1.05, 0.7]
+
+
+@pytest.mark.slow
+@pytest.mark.drill
+def test_a_preset_is_timed_beside_its_peers_and_one_core(bench):
+    (ours, *peers), musts = presets.PresetSteps("super-resolution, perceptual")(bench)
+    assert min(ours["one_cpu_core_ms"], *(row["median_ms"] for row in peers)) > 0
+    assert not musts[-1]["met"]  # a CPU has no CUDA graph
 
 
 def test_a_missing_contestant_misses_its_aim():
-    assert steps._ratio(None, [1.0]) is None
-    assert steps._ratio([3.0, 2.0, 9.0], [1.0, 1.0, 3.0]) == 3.0
+    assert find_ratio(None, [1.0]) is None
+    assert find_ratio([3.0, 2.0, 9.0], [1.0, 1.0, 3.0]) == 3.0
 
 
-def test_a_resumed_training_has_the_weights_of_one_without_a_break(monkeypatch, tmp_path):
-    monkeypatch.setattr(checks, "NETS", (None, None, TINY))
-    whole = checks._train(CPU, tmp_path / "state", resume=False)
-    assert checks._train(CPU, tmp_path / "state", resume=True) == whole
+@pytest.mark.slow
+def test_tests_that_do_not_pass_are_named(bench):
+    file = bench.work / "test_some.py"
+    file.write_text("def test_good(): pass\ndef test_bad(): raise ValueError\n")
+    (row,), (target,) = checks.Tests("some", file)(bench)
+    assert (row["passed"], row["not_passed"], target["met"]) == (1, {"test_bad": "failure"}, False)
 
 
 @pytest.mark.slow

@@ -250,7 +250,7 @@ def test_the_loss_scale_doubles_after_200_good_steps_in_a_row():
     def scale_after(gradients):
         for gradient in gradients:
             weight.grad = torch.tensor([gradient])
-            scaler.step(optimizer)
+            scaler.step(optimizer, scaler.unscale(optimizer))
         return scaler.get_scale()
 
     assert scale_after([1.0] * 199 + [torch.nan] + [1.0] * 199) == first / 2

@@ -25,7 +25,7 @@ class Point(nn.Module):
             optimizer.step()
         else:
             scaler.scale(loss).backward()
-            scaler.step(optimizer)
+            scaler.step(optimizer, scaler.unscale(optimizer))
         return self.w.item()
 
 
@@ -104,7 +104,7 @@ def test_a_step_that_overflows_counts_for_nothing():
     add_proximal_term(optimizer, 0.5)
     optimizer.zero_grad(set_to_none=True)
     scaler.scale((point.w * torch.tensor(float("inf"))).sum()).backward()
-    scaler.step(optimizer)
+    scaler.step(optimizer, scaler.unscale(optimizer))
     change, own = controlled.result()
     assert (point.w.item(), change["w"].item(), own["w"].item()) == (0.0, 0.0, 1.0)
 

@@ -11,7 +11,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from workloads.super_resolution.photos.latent import BLOCK, local_mean
+from workloads.super_resolution.photos.latent import BLOCK, build_like, local_mean
 
 BANDS = 4
 """Number of bands: luma along the diagonals, luma along the axes, and the same two of chroma."""
@@ -37,10 +37,14 @@ def build_band_filters() -> Tensor:
     return torch.stack([c[:, None, None] * kernel for colours, kernels in bands for c in colours for kernel in kernels])
 
 
-def build_level_mixing() -> tuple[Tensor, Tensor]:
-    """Weights and bias of the 1x1 convolution that makes a network's inputs from the logarithms."""
-    mixing = torch.tensor(_MIXING)
-    return mixing[..., None, None], -mixing @ torch.tensor(_USUAL_LEVELS)
+def build_mixing_weight() -> Tensor:
+    """The weights of the 1x1 convolution that makes a network's inputs from the logarithms."""
+    return torch.tensor(_MIXING)[..., None, None]
+
+
+def build_mixing_bias() -> Tensor:
+    """The bias of that convolution."""
+    return -torch.tensor(_MIXING) @ torch.tensor(_USUAL_LEVELS)
 
 
 def measure_bands(y: Tensor) -> Tensor:
@@ -51,9 +55,8 @@ def measure_bands(y: Tensor) -> Tensor:
 def measure_pixel_bands(image: Tensor) -> Tensor:
     """The same around each pixel of an image (B, 3, h, w) from -1 to 1."""
     colours = F.pad(image, (2, 2, 2, 2), mode="replicate")
-    squares = F.conv2d(colours, build_band_filters().to(image)).square().unflatten(1, (BANDS, -1)).unbind(2)
+    squares = F.conv2d(colours, build_like(image, build_band_filters)).square().unflatten(1, (BANDS, -1)).unbind(2)
     energy = functools.reduce(torch.add, squares) / len(squares)  # `mean` is slow along so short an axis
     levels = (local_mean(energy) + ENERGY_FLOOR).log()
     levels = local_mean(local_mean(levels, 1, WINDOW), WINDOW, 1)
-    weight, bias = build_level_mixing()
-    return F.conv2d(levels, weight.to(image), bias.to(image))
+    return F.conv2d(levels, build_like(image, build_mixing_weight), build_like(image, build_mixing_bias))

@@ -17,6 +17,7 @@ import numpy.typing as npt
 import torch
 
 from neuro_engine.network import SpikingNetwork
+from neuro_engine.pure_loss import PureLoss
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.scoring.evaluation import Comparison
@@ -37,7 +38,7 @@ from workloads.super_resolution.common.inference import (
     build_file_upscaler,
     upscale_file,
 )
-from workloads.super_resolution.common.losses import report_pixel_error
+from workloads.super_resolution.common.losses import ReportingLoss
 from workloads.super_resolution.common.muon import Muon
 from workloads.super_resolution.common.plots import plot_comparison
 from workloads.super_resolution.photos.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
@@ -122,11 +123,10 @@ class UpscalingTask(BaseTask[Settings, M]):
     ) -> LocalTraining:
         """See `BaseTask`. The round reports the loss that `evaluate` reports, so that both fit on one axis."""
         training = super().start_round(model, partition, partitions, round_number, local_steps=local_steps, work=work)
-
-        def loss(outputs: torch.Tensor, targets: torch.Tensor) -> torch.Tensor:
-            return report_pixel_error(training.loss(outputs, targets), outputs, self._get_originals(targets))
-
-        return replace(training, loss=loss)
+        if isinstance(training.loss, PureLoss):
+            reporting = ReportingLoss(training.loss.compute, self._get_originals)
+            return replace(training, loss=replace(training.loss, compute=reporting))
+        return replace(training, loss=ReportingLoss(training.loss, self._get_originals))
 
     def _get_originals(self, targets: torch.Tensor) -> torch.Tensor:
         """The original patches among the targets of a batch, in the latent."""

@@ -14,6 +14,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from neuro_engine.replay.updates import UpdateGraph
 from neuro_engine.threads import map_on_threads
 
 _MOMENTUM, _ITERATIONS = 0.9, 5
@@ -71,10 +72,14 @@ class Muon(torch.optim.Optimizer):
 
     def __init__(self, weights: Iterable[Tensor] | Iterable[dict[str, Any]], lr: float, weight_decay: float) -> None:
         super().__init__(weights, {"lr": lr, "weight_decay": weight_decay})
+        self.graph = UpdateGraph()
 
     @torch.no_grad()
     def step(self) -> None:  # type: ignore[override]
         """Change all weights that have a gradient."""
+        self.graph.run(self, self._update)
+
+    def _update(self) -> None:
         for group in self.param_groups:
             rate, kept = group["lr"] * _STEP_RMS, 1 - group["lr"] * group["weight_decay"]
             by_side: dict[int, list[Tensor]] = defaultdict(list)

@@ -48,4 +48,4 @@ def add_bands(g: GraphBuilder, colours: str) -> str:
     means = torch.full((bands.BANDS, per_band, 1, 1), 1 / per_band)
     energy = g.local_mean(g("Conv", g("Mul", results, results), means, group=bands.BANDS))
     levels = g.local_mean(g("Log", g("Add", energy, bands.ENERGY_FLOOR)), bands.WINDOW, bands.WINDOW)
-    return g("Conv", levels, *bands.build_level_mixing())
+    return g("Conv", levels, bands.build_mixing_weight(), bands.build_mixing_bias())

@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy.typing as npt
 
+from neuro_engine.pure_loss import PureLoss
 from neurofed import metrics
 from workloads.super_resolution.esrgan.losses import measure_texture_db, perceptual_loss
 from workloads.super_resolution.esrgan.source import open_backbone
@@ -25,7 +26,7 @@ class PerceptualSuperResolution(IntegerSuperResolution):
         return open_backbone(self.settings)
 
     def create_loss(self, model: IntegerUpscaler, context: RoundContext) -> Loss:
-        return perceptual_loss
+        return PureLoss(perceptual_loss)
 
     def measure_main_score(self, image: npt.NDArray[Any], original: Image) -> float:
         return measure_texture_db(image, original)

@@ -20,7 +20,7 @@ from neuro_engine.built_in import mark_workload_module
 from workloads.super_resolution.integer.changed_weights import ChangedConv, Conversion
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv
 from workloads.super_resolution.integer.model import IntegerUpscaler, enlarge_bicubically
-from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY, local_contrast, local_mean
+from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY, build_like, local_contrast, local_mean
 
 INNER_SPIKES, SIGNED_SPIKES, RESTING_SPIKES = 127, 255, 128
 MAX_WIDTH, MAX_BLOCKS = 64, 32
@@ -110,7 +110,7 @@ class SpikingImdn(IntegerUpscaler):
         low = x[0]
         levels = ((low + 1) * MID_GREY).round_().clamp_(0, SIGNED_SPIKES)
         sharp = (self.run_graph(levels) / MID_GREY).sub_(1)
-        tint = local_mean(F.conv2d(sharp, build_block_means().to(low)) - low)  # pairs may teach other colours
+        tint = local_mean(F.conv2d(sharp, build_like(low, build_block_means)) - low)  # pairs may teach other colours
         share = (local_contrast(low - local_mean(low)) / SMOOTH_CONTRAST).clamp_max(1).square()
         return enlarge_bicubically(low + tint, BLOCK).lerp_(sharp, share)
 

@@ -18,7 +18,7 @@ from workloads.super_resolution.common.inference import PixelEnlarger
 from workloads.super_resolution.integer.graph import ConvGraph
 from workloads.super_resolution.integer.kernel import run_in_kernel, train_in_kernel
 from workloads.super_resolution.photos.images import Image
-from workloads.super_resolution.photos.latent import MID_GREY, to_pixels
+from workloads.super_resolution.photos.latent import MID_GREY, build_like, to_pixels
 from workloads.super_resolution.photos.resize import enlarge
 
 _CACHED_ROWS = 8
@@ -96,7 +96,7 @@ def _order_pixels(columns: int, scale: int) -> Tensor:
 def enlarge_bicubically(low: Tensor, scale: int) -> Tensor:
     """The blocks (B, 3 scale^2, h, w) of the bicubic result for pixels (B, 3, h, w)."""
     padded = F.pad(low, (2, 2, 2, 2), mode="replicate").contiguous(memory_format=torch.channels_last)
-    return F.conv2d(padded, build_bicubic_filters(scale).to(low), groups=3)
+    return F.conv2d(padded, build_like(low, build_bicubic_filters, scale), groups=3)
 
 
 @functools.cache

@@ -9,6 +9,7 @@ from functools import cached_property
 
 import torch
 
+from neuro_engine.pure_loss import PureLoss
 from neurofed import metrics
 from workloads.base import Batch
 from workloads.progress import Progress, ignore_progress
@@ -78,7 +79,7 @@ class IntegerSuperResolution(UpscalingTask[IntegerUpscaler]):
             yield Batch(to_pixels(lows)[None], to_latent(originals))
 
     def create_loss(self, model: IntegerUpscaler, context: RoundContext) -> Loss:
-        return luma_psnr_loss
+        return PureLoss(luma_psnr_loss)
 
     def create_optimizer(self, model: IntegerUpscaler, context: RoundContext) -> torch.optim.Optimizer:
         return self._build_optimizer([{"params": list(model.parameters())}], context)

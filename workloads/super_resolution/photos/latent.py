@@ -7,6 +7,7 @@ width. The map is orthonormal: squared errors in the latent are squared errors o
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable, Hashable
 from typing import Any
 
 import numpy as np
@@ -69,8 +70,10 @@ def local_contrast(details: Tensor) -> Tensor:
 def local_mean(x: Tensor, rows: int = 3, columns: int = 3) -> Tensor:
     """The mean over the part of a window that is inside the map (B, C, h, w).
 
-    It has the bits of torch's `avg_pool2d`, which is several times slower for so few channels.
+    It has the bits of torch's `avg_pool2d`, which is several times slower on a CPU for so few channels.
     """
+    if not x.is_cpu:
+        return F.avg_pool2d(x, (rows, columns), 1, (rows // 2, columns // 2), count_include_pad=False)
     return _sum_windows(x, rows, columns) / _count_inside(*x.shape[-2:], rows, columns).to(x)
 
 
@@ -84,3 +87,16 @@ def _sum_windows(x: Tensor, rows: int, columns: int) -> Tensor:
 @functools.lru_cache(maxsize=12)
 def _count_inside(height: int, width: int, rows: int, columns: int) -> Tensor:
     return _sum_windows(torch.ones(1, 1, height, width), rows, columns)
+
+
+def build_like(x: Tensor, build: Callable[..., Tensor], *arguments: Hashable) -> Tensor:
+    """The constant `build(*arguments)` in the type of `x` and on its device. A GPU keeps it for its CUDA graphs."""
+    return build(*arguments).to(x) if x.is_cpu else _keep_constant(x.device, x.dtype, build, *arguments)
+
+
+@functools.cache
+@torch.inference_mode(False)
+def _keep_constant(
+    device: torch.device, dtype: torch.dtype, build: Callable[..., Tensor], *arguments: Hashable
+) -> Tensor:
+    return build(*arguments).to(device, dtype)

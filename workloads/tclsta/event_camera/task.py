@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 
 import numpy as np
-from torch import Tensor, nn
+from torch import Tensor
 
 from neuro_engine.calibration import calibrate
 from neuro_engine.layers import Readout
@@ -38,6 +38,7 @@ from workloads.settings import data_folder
 from workloads.task import Loss, RoundContext
 from workloads.tclsta.data.datasets import GeneratedClips, Recordings
 from workloads.tclsta.settings import Settings
+from workloads.training.balancing import create_cross_entropy
 
 _CALIBRATION_CLIPS, _CALIBRATION_RATE = 12, 0.02
 _LABEL_SMOOTHING = 0.1
@@ -123,7 +124,7 @@ class EventClassifier(ClassificationTask[Settings, SpikingNetwork]):
         """Labels are smoothed, unless the loss is balanced. Smoothing would then favour rare and missing classes."""
         if self.settings.balance_classes or self._class_sizes:
             return super().create_loss(model, context)
-        return partial(nn.functional.cross_entropy, label_smoothing=_LABEL_SMOOTHING)
+        return create_cross_entropy(_LABEL_SMOOTHING)
 
     def file_input(self) -> FileInput:
         s = self.settings

@@ -43,8 +43,6 @@ class Backbones(nn.Module):
         colour: True if the static stream takes RGB.
     """
 
-    replayable = True
-
     def __init__(self, model: str, size: int, options: BuildOptions, *, flow: bool, colour: bool = False) -> None:
         super().__init__()
         self._channels = choose_video_channels(model, colour=colour)

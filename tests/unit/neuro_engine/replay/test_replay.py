@@ -1,6 +1,8 @@
 """Steps that graphs replay have the weights and counts of steps without. On a GPU these are CUDA's own graphs."""
 
 import copy
+from functools import reduce
+from operator import iadd
 
 import pytest
 import torch
@@ -12,8 +14,12 @@ from neuro_engine import layers, replay
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.device import make_deterministic
+from neuro_engine.layers.blocks import move_layers
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
+from neuro_engine.pure_loss import PureLoss
+from neuro_engine.spike_units import rounding_neuron
+from neuro_engine.trace import Trace
 
 pytest.importorskip("triton", reason="triton is not installed: it comes with the extra dev")
 
@@ -35,12 +41,14 @@ def small(kind=SpikingNetwork, **before):
 
 
 def replays(
-    network, device, sizes=(2, 2, 2), *, constant=False, micro_batch=0, change=lambda network, step: None, **options
-):
+    network, device, sizes=(2, 2, 2), *, constant=False, micro_batch=0, change=lambda network, step: None,
+    loss=functional.cross_entropy, **options,
+):  # fmt: skip
     """Train with and without graphs, and require equal results. Returns the number of replays."""
     results = []
     for enabled in (False, True):
-        model = copy.deepcopy(network).to(device)
+        model = copy.deepcopy(network)
+        move_layers(model.layers, device)
         group = CoreGroup(model, Chip.load("core20_28nm"), **options)
         group.graphs.enabled &= enabled
         group.micro_batch = micro_batch
@@ -49,8 +57,10 @@ def replays(
         for number, size in enumerate(sizes):
             change(model, number)
             x = (3 * torch.randn(1 if constant else 2, size, 2, 4, 4)).to(device).expand(2, -1, -1, -1, -1)
-            steps.append(group.train_step(x, torch.randint(3, (size,)).to(device), functional.cross_entropy, optimizer))
+            steps.append(group.train_step(x, torch.randint(3, (size,)).to(device), loss, optimizer))
+        of_round = reduce(iadd, (s.trace for s in steps if s.trace), Trace())  # before the steps' own counts are made
         told = [(s.loss, s.outputs.tolist(), s.trace and (list(s.trace), dict(s.trace.geometry))) for s in steps]
+        told.append([list(part) for part in (of_round, *of_round.split_by_kind())])
         results.append((told, {name: value.tolist() for name, value in model.state_dict().items()}))
         assert steps[-1].applied
     assert results[0] == results[1]
@@ -60,11 +70,12 @@ def replays(
 @pytest.mark.drill
 @pytest.mark.slow
 @pytest.mark.parametrize(("precision", "constant"), [("fp16", True), ("fp32", False)])
-def test_all_replayable_layers_train_as_without_graphs(device, precision, constant):
+def test_all_kinds_of_layers_train_as_without_graphs(device, precision, constant):
     body = nn.Sequential(layers.SpikingConv2d(4, 4, 1, neuron=LIF(learn_leak=constant)))
     network = SpikingNetwork(
         {
             "conv": layers.SpikingConv2d(2, 4, 3, padding=1, norm="batch", analog_input=True),
+            "grouped": layers.SpikingConv2d(4, 4, 2, padding="same", groups=2, neuron=rounding_neuron(7)),
             "max": layers.MaxPool2d(2),
             "binary": layers.BinaryResidual([layers.SpikingConv2d(4, 4, 1, norm="batch")]),
             "block": layers.Residual(body),
@@ -77,7 +88,6 @@ def test_all_replayable_layers_train_as_without_graphs(device, precision, consta
             "readout": layers.Readout(8, 3),
         }
     )
-    assert {type(module) for module in network.layers.modules()} == set(replay._REPLAYABLE)
     assert replays(network, device, constant=constant, precision=precision) == 2
 
 
@@ -122,6 +132,45 @@ def test_the_weights_of_a_new_round_reach_the_graphs(device):
     assert replays(small(), device, change=lambda net, step: net.layers["readout"].weight.detach().mul_(0.5)) == 2
 
 
+def weigh(outputs, targets, weights):
+    return functional.cross_entropy(outputs * weights, targets)
+
+
+WEIGHED = PureLoss(weigh, lambda targets: [1 + targets.cpu().bincount(minlength=3).float()])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("sizes", "micro_batch", "expected"), [((2, 2, 2, 1, 2, 1), 0, 4), ((4, 4), 2, 2)])
+def test_a_pure_loss_is_replayed_with_the_arguments_of_each_batch(device, sizes, micro_batch, expected):
+    network = small(first=layers.SpikingConv2d(2, 2, 1, norm="batch", analog_input=True))
+    assert replays(network, device, sizes, micro_batch=micro_batch, loss=WEIGHED) == expected
+
+
+@pytest.mark.slow
+def test_a_step_that_overflows_is_replayed_with_a_smaller_scale(device):
+    loss = PureLoss(lambda outputs, targets: 1e3 * functional.cross_entropy(outputs, targets))
+    assert replays(small(), device, (2,), loss=loss) > 0
+
+
+class Shifting(nn.Module):
+    """Autograd gives both parameters one tensor as their gradient."""
+
+    replayable = True
+
+    def __init__(self):
+        super().__init__()
+        self.first, self.second = (nn.Parameter(torch.zeros(4)) for _ in range(2))
+
+    def forward(self, x):
+        return x + (self.first + self.second)
+
+
+@pytest.mark.slow
+def test_a_shared_gradient_is_unscaled_once(device, monkeypatch):
+    monkeypatch.setattr("neuro_engine.network.has_foreign_layers", lambda _: False)
+    assert replays(small(first=Shifting()), device) == 2
+
+
 class Twice(SpikingNetwork):
     def forward(self, x):
         return self.layers(x) + self.layers(x.relu())
@@ -138,6 +187,22 @@ class Fading(layers.Flatten):
     def forward(self, x):
         self._calls += 1
         return x / self._calls
+
+
+class Forgetting(Fading):
+    replayable = True  # which is wrong
+
+
+@pytest.mark.slow
+def test_a_replay_that_differs_from_the_plain_pass_is_not_used(device, caplog):
+    network = small(first=Forgetting()).to(device)
+    group, optimizer = CoreGroup(network, Chip.load("core20_28nm")), torch.optim.SGD(network.parameters(), 0.1)
+    for _ in range(3):
+        group.train_step(
+            torch.ones(2, 1, 2, 4, 4).to(device), torch.zeros(1, 3).to(device), functional.mse_loss, optimizer
+        )
+    assert group.graphs.replays == 0
+    assert caplog.text.count("a replay of the forward pass differs from the plain pass") == 1
 
 
 def hooked():
