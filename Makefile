@@ -9,7 +9,7 @@ TEST_THREADS := OMP_NUM_THREADS=1 OMP_WAIT_POLICY=passive # the cores are busy w
 PYTEST_OPTIONS := --numprocesses $(PROCESSES) --maxprocesses 4 --dist loadfile --no-loadscope-reorder -p no:cloudcoil
 INSTALLER := deploy/edge/install_packages.py
 INSTALL := $(BIN)/python $(INSTALLER)
-INSTALL_CPU_TORCH := $(INSTALL) -c constraints.txt --torch-backend cpu torch
+INSTALL_TORCH := $(INSTALL) -c constraints.txt --torch-backend
 unexport PYTHONDONTWRITEBYTECODE # hundreds of processes import the same
 
 .PHONY: run test drills coverage lint docs release bench report protos files format clean help
@@ -29,15 +29,15 @@ help:
 
 .venv/cpu: constraints.txt # before the first `make run`: torch without CUDA, also beside a GPU
 	$(PYTHON) -m venv .venv
-	$(INSTALL_CPU_TORCH)
+	$(INSTALL_TORCH) cpu torch
 	@touch $@
 
 .venv/run: pyproject.toml constraints.txt
 	@echo "installing NeuroFed into .venv: the first time, this can take a few minutes"
 	@$(PYTHON) -m venv .venv
-	@if deploy/wants_cpu_torch.sh $(BIN)/python; then \
-		echo "no NVIDIA GPU: installing torch without CUDA"; \
-		$(INSTALL_CPU_TORCH) || echo "installing the usual torch instead, which may have 2.7 GB of CUDA"; \
+	@backend=$$(deploy/edge/torch_backend.sh $(BIN)/python) && if [ "$$backend" != index ]; then \
+		echo "installing the build $$backend of torch"; \
+		$(INSTALL_TORCH) "$$backend" torch || echo "installing the usual torch instead, which may have 2.7 GB of CUDA 13"; \
 	fi
 	@$(INSTALL) -c constraints.txt -e ".[images]"
 	@touch $@

@@ -4,10 +4,11 @@ The engines compute where their tensors are, so `model.to("cuda")` is enough to 
 before, if equal work must give equal results. A GPU adds in another order than a CPU, so the weights differ in their
 last bits. In `fp16`, it also rounds the weight gradients of convolutions to binary16, which the CPU keeps in binary32.
 
-In a run, the GPU computes the layers, their operation counts and the optimizer. Data, losses, random numbers,
-aggregation and compression stay on the CPU. So super-resolution and captioning gain least.
+In a run, the GPU computes the layers, their operation counts and the optimizer, and a `PureLoss`. Data, other losses,
+random numbers, aggregation and compression stay on the CPU.
 
-`python -m neuro_engine.device` lists the GPUs that torch can use, or says why there are none.
+`python -m neuro_engine.device` lists the GPUs that torch can use, or says why there are none. It starts a Triton
+kernel on each. If that fails, the reason follows the GPU's name after a tab.
 """
 
 from __future__ import annotations
@@ -96,11 +97,15 @@ def _describe_available_gpus(count: int) -> str:
 
 
 def _main() -> None:
+    from neuro_engine.kernels.choice import try_triton
+
     for name in sys.argv[1:] or [f"cuda:{index}" for index in range(max(1, torch.cuda.device_count()))]:
         try:
-            sys.stdout.write(f"{describe_device(choose_device(name))}\n")
+            device = choose_device(name)
         except DeviceError as error:
             sys.exit(str(error))
+        problem = try_triton(device) if device.type == "cuda" else ""
+        sys.stdout.write(f"{describe_device(device)}\t{problem}\n" if problem else f"{describe_device(device)}\n")
 
 
 if __name__ == "__main__":

@@ -128,8 +128,10 @@ require_python() {
 
 # One line has to be enough, so it installs what Debian and Ubuntu may lack
 install_system_packages() {
+  has_headers='import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")' # Triton compiles with them
   missing=''
-  find_python || missing=$packages
+  find_python || missing=$packages python=${packages%% *}
+  if [ "${device%:*}" = cuda ] && ! "$python" -c "$has_headers" 2>/dev/null; then missing="${missing:+$missing }$python-dev"; fi
   if ! echo '#include <omp.h>
 #include <math.h>' | gcc -E - >/dev/null 2>&1; then missing="${missing:+$missing }gcc libc6-dev"; fi
   [ -n "$missing" ] || return 0
@@ -307,7 +309,7 @@ make_environment() {
 
 run_installer() { run_logged "$environment/bin/python" "$here/install_packages.py" "$@"; }
 
-# The torch without CUDA is a tenth in size, and a GPU needs the one that fits its driver
+# The torch without CUDA is a tenth in size, and a GPU needs the one that fits its driver and card
 install_torch() { # BACKEND
   show_step "installing torch"
   run_installer -c "$constraints" --torch-backend "$1" ${new_device:+--reinstall-package torch} torch
@@ -322,7 +324,7 @@ install_source() (
   constraints="$environment/constraints.txt"
   cp "$source/constraints.txt" "$constraints"
   case $device,$(uname -m) in
-    cuda*) install_torch auto || return 1 ;;
+    cuda*) install_torch "$(sh "$here/torch_backend.sh")" || return 1 ;;
     *,x86_64) has_own_index || install_torch cpu || echo "install.sh: installing the usual torch instead, which may have CUDA" >&2 ;;
     *) sed -i 's/^torch==.*/torch==2.9.1/' "$constraints" ;; # the last one for ARM without CUDA in the usual index
   esac

@@ -139,7 +139,7 @@ def main() -> int:
     parser.add_argument("-c", "--constraint", metavar="FILE", help="limits of versions, also for uv itself")
     parser.add_argument("--wheels", metavar="FOLDER", help="take the packages from this folder, and ask no index")
     parser.add_argument("--upgrade-package", metavar="NAME", action="append", default=[], help="upgrade this package")
-    parser.add_argument("--torch-backend", metavar="BACKEND", help="cpu, or auto for this machine's GPU; needs uv")
+    parser.add_argument("--torch-backend", metavar="BACKEND", help="as torch_backend.sh prints it; needs uv")
     options, arguments = parser.parse_known_args()
     sources = ["--constraint", options.constraint] if options.constraint else []
     if options.wheels:

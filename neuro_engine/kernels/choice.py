@@ -22,6 +22,7 @@ from neuro_engine.neuron import LIF
 from neuro_engine.surrogate import triangle
 
 _LOG = logging.getLogger(__name__)
+_TRITON_KERNELS = "neuro_engine.kernels.fused"
 
 
 def kernels_of(x: Tensor) -> ModuleType | None:
@@ -66,19 +67,25 @@ def _load_triton_kernels(device: torch.device) -> ModuleType | None:
     """The Triton kernels, if one of them starts on this device. Otherwise None, with one warning."""
     if os.environ.get("NEUROFED_KERNELS") == "reference":
         return None
-    if not (problem := _missing_for_triton()):
-        try:
-            fused = importlib.import_module("neuro_engine.kernels.fused")
-            fused.neuron_forward(torch.zeros(2, 8, device=device), 2, LIF(), triangle(), torch.float32)
-        except torch.OutOfMemoryError:
-            raise  # no fault of Triton, and it may pass
-        except Exception as error:  # Triton passes on the errors of its compilers, the loader and the driver
-            reason = str(error).strip().partition("\n")[0]
-            problem = f"triton cannot start a kernel on {device}: {type(error).__name__}: {reason}"
-        else:
-            return fused
-    _LOG.warning("the GPU trains slower, with torch's own operations for the neurons: %s", problem)
-    return None
+    if problem := try_triton(device):
+        _LOG.warning("the GPU trains slower, with torch's own operations for the neurons: %s", problem)
+        return None
+    return importlib.import_module(_TRITON_KERNELS)
+
+
+def try_triton(device: torch.device) -> str:
+    """Start one of the Triton kernels on a GPU. Returns why that has failed; empty if it works."""
+    if problem := _missing_for_triton():
+        return problem
+    try:
+        fused = importlib.import_module(_TRITON_KERNELS)
+        fused.neuron_forward(torch.zeros(2, 8, device=device), 2, LIF(), triangle(), torch.float32)
+    except torch.OutOfMemoryError:
+        raise  # no fault of Triton, and it may pass
+    except Exception as error:  # Triton passes on the errors of its compilers, the loader and the driver
+        reason = str(error).strip().partition("\n")[0]
+        return f"triton cannot start a kernel on {device}: {type(error).__name__}: {reason}"
+    return ""
 
 
 def _missing_for_triton() -> str:

@@ -117,7 +117,7 @@ def check_gpu(
     program: Sequence[str] = ("-m", "neuro_engine.device"),
     jetson: Path = _JETSON_RELEASE_FILE,
 ) -> Finding:
-    """Name the GPUs that `--device` can use. Asks torch only if there is a driver, because that takes seconds."""
+    """Name the GPUs that `--device` can use, and start a kernel on each. That takes seconds, so it needs a driver."""
     if not any(driver.exists() for driver in drivers):
         return ok("gpu", "none")
     done = subprocess.run([sys.executable, "-P", *program], capture_output=True, text=True, check=False)
@@ -129,7 +129,10 @@ def check_gpu(
                 "Python 3.10, that of JetPack 7 for 3.12"
             )
         return ok("gpu", f"there is one, but torch cannot use it: {reason}")
-    return ok("gpu", f"{', '.join(done.stdout.splitlines())}: not used unless --device names it")
+    gpus = [line.partition("\t") for line in done.stdout.splitlines()]
+    if slow := [f"{name} would train slowly, without its kernels: {problem}" for name, _, problem in gpus if problem]:
+        return warning("gpu", "; ".join(slow))
+    return ok("gpu", f"{', '.join(name for name, *_ in gpus)}: not used unless --device names it")
 
 
 def check_kernels(library: Path | None, why: str) -> Finding:

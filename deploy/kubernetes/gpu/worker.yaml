@@ -11,5 +11,6 @@ spec:
           env:
             - {name: NEUROFED_WORKER_JOIN_DEVICE, value: cuda}
             - {name: TRITON_CACHE_DIR, value: /state/triton} # Triton compiles kernels, and /tmp is small
+            - {name: LD_LIBRARY_PATH, value: /usr/local/nvidia/lib64} # where GKE mounts the driver
           resources:
             limits: {memory: 6Gi, nvidia.com/gpu: "1"}

@@ -486,8 +486,11 @@ def test_a_worker_on_a_gpu_sees_its_devices(
     (tmp_path / "bin/getent").write_text("#!/bin/sh\necho video:x:44:\necho render:x:105:\n")
     (tmp_path / "bin/getent").chmod(0o755)
     assert board("agg:9050", "--token", str(tmp_path / "token")).returncode == 0
+    (tmp_path / "bin/nvidia-smi").write_text("#!/bin/sh\necho 535.216.01, 7.0\n")
+    (tmp_path / "bin/nvidia-smi").chmod(0o755)
     done = board("--device", "cuda")
     assert done.returncode == 0, done.stderr
+    assert "--torch-backend cu126" in (tmp_path / "calls").read_text()
     dropins, settings = tmp_path / SYSTEM / "neurofed-worker.service.d", tmp_path / "etc/neurofed/worker.env"
     written = (dropins / "device.conf").read_text().splitlines()
     assert {"PrivateDevices=no", "SupplementaryGroups=video render"} <= set(written)

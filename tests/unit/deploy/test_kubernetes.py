@@ -361,7 +361,7 @@ def test_a_worker_with_a_gpu_keeps_its_data_and_its_name(tmp_path: Path) -> None
     need("kubernetes_validate", "dev").validate(worker, VERSIONS[-1], strict=True)
     (container,) = worker["spec"]["template"]["spec"]["containers"]
     variables = {variable["name"]: variable.get("value") for variable in container["env"]}
-    assert variables.keys() >= {"NEUROFED_WORKER_NAME", "NEUROFED_DATA_FOLDERS"}
+    assert variables.keys() >= {"NEUROFED_WORKER_NAME", "NEUROFED_DATA_FOLDERS", "LD_LIBRARY_PATH"}
     assert (variables["NEUROFED_WORKER_JOIN_DEVICE"], container["resources"]["limits"]["nvidia.com/gpu"]) == (
         "cuda",
         "1",

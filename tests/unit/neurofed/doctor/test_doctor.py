@@ -77,6 +77,9 @@ def test_gpus_are_named_if_torch_can_use_them(tmp_path: Path) -> None:
     assert told("print('cuda:0 (A)\\ncuda:1 (B)')") == "cuda:0 (A), cuda:1 (B): not used unless --device names it"
     assert told("import sys; sys.exit('no CUDA')") == "there is one, but torch cannot use it: no CUDA"
     assert told("print('cuda:0 (A)')", tmp_path / "no driver") == "none"
+    slow = machine.check_gpu([tmp_path], ["-c", "print('cuda:0 (A)\\ttriton needs Python.h')"])
+    assert _told(slow) == ("gpu", "warning")
+    assert slow.text == "cuda:0 (A) would train slowly, without its kernels: triton needs Python.h"
     on_jetson = machine.check_gpu([tmp_path], ["-c", "import sys; sys.exit('no CUDA')"], tmp_path)
     assert "no CUDA. A Jetson board needs the torch of its JetPack" in on_jetson.text
 
