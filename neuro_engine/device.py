@@ -8,16 +8,20 @@ In a run, the GPU computes the layers, their operation counts and the optimizer,
 random numbers, aggregation and compression stay on the CPU.
 
 `python -m neuro_engine.device` lists the GPUs that torch can use, or says why there are none. It starts a Triton
-kernel on each. If that fails, the reason follows the GPU's name after a tab.
+kernel on each. If that fails, the reason follows the GPU's name after a tab. With names as arguments, it only
+finds these devices.
 """
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import sys
+from collections.abc import Callable, Hashable
 
 import torch
+from torch import Tensor
 
 _NAME = re.compile(r"(auto|cpu|cuda|cuda:(\d+))")
 
@@ -87,6 +91,19 @@ def make_deterministic() -> None:
     torch.utils.deterministic.fill_uninitialized_memory = False  # type: ignore[attr-defined]
 
 
+def build_like(x: Tensor, build: Callable[..., Tensor], *arguments: Hashable) -> Tensor:
+    """The constant `build(*arguments)` in the type of `x` and on its device. A GPU keeps it for its CUDA graphs."""
+    return build(*arguments).to(x) if x.is_cpu else _keep_constant(x.device, x.dtype, build, *arguments)
+
+
+@functools.cache
+@torch.inference_mode(False)
+def _keep_constant(
+    device: torch.device, dtype: torch.dtype, build: Callable[..., Tensor], *arguments: Hashable
+) -> Tensor:
+    return build(*arguments).to(device, dtype)
+
+
 def _describe_available_gpus(count: int) -> str:
     """The GPUs that torch finds, and what to do if that is too few."""
     if count:
@@ -104,7 +121,7 @@ def _main() -> None:
             device = choose_device(name)
         except DeviceError as error:
             sys.exit(str(error))
-        problem = try_triton(device) if device.type == "cuda" else ""
+        problem = "" if sys.argv[1:] else try_triton(device)
         sys.stdout.write(f"{describe_device(device)}\t{problem}\n" if problem else f"{describe_device(device)}\n")
 
 

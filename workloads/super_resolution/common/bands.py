@@ -11,7 +11,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from workloads.super_resolution.photos.latent import BLOCK, build_like, local_mean
+from neuro_engine.device import build_like
+from workloads.super_resolution.photos.latent import BLOCK, local_mean
 
 BANDS = 4
 """Number of bands: luma along the diagonals, luma along the axes, and the same two of chroma."""

@@ -9,7 +9,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE, build_like
+from neuro_engine.device import build_like
+from workloads.super_resolution.photos.latent import RESIDUAL_VARIANCE
 
 ERROR_FLOOR = 0.01
 """In units of v. A blank patch has almost no error, and would have an unbounded weight in a loss of the PSNR."""

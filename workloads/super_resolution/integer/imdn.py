@@ -17,10 +17,11 @@ from safetensors.torch import load
 from torch import Tensor
 
 from neuro_engine.built_in import mark_workload_module
+from neuro_engine.device import build_like
 from workloads.super_resolution.integer.changed_weights import ChangedConv, Conversion
 from workloads.super_resolution.integer.graph import INPUT, Channels, ConvGraph, ConvNode, GraphConv
 from workloads.super_resolution.integer.model import IntegerUpscaler, enlarge_bicubically
-from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY, build_like, local_contrast, local_mean
+from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, MID_GREY, local_contrast, local_mean
 
 INNER_SPIKES, SIGNED_SPIKES, RESTING_SPIKES = 127, 255, 128
 MAX_WIDTH, MAX_BLOCKS = 64, 32

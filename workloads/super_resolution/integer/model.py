@@ -11,6 +11,7 @@ import torch.nn.functional as F
 from torch import Tensor
 
 from neuro_engine.built_in import mark_workload_module
+from neuro_engine.device import build_like
 from neuro_engine.kernels.integer_check import choose_instructions
 from neuro_engine.models.pretrained.stages import suits_one_call
 from neuro_engine.network import SpikingNetwork
@@ -18,7 +19,7 @@ from workloads.super_resolution.common.inference import PixelEnlarger
 from workloads.super_resolution.integer.graph import ConvGraph
 from workloads.super_resolution.integer.kernel import run_in_kernel, train_in_kernel
 from workloads.super_resolution.photos.images import Image
-from workloads.super_resolution.photos.latent import MID_GREY, build_like, to_pixels
+from workloads.super_resolution.photos.latent import MID_GREY, to_pixels
 from workloads.super_resolution.photos.resize import enlarge
 
 _CACHED_ROWS = 8

@@ -7,7 +7,6 @@ width. The map is orthonormal: squared errors in the latent are squared errors o
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Hashable
 from typing import Any
 
 import numpy as np
@@ -87,16 +86,3 @@ def _sum_windows(x: Tensor, rows: int, columns: int) -> Tensor:
 @functools.lru_cache(maxsize=12)
 def _count_inside(height: int, width: int, rows: int, columns: int) -> Tensor:
     return _sum_windows(torch.ones(1, 1, height, width), rows, columns)
-
-
-def build_like(x: Tensor, build: Callable[..., Tensor], *arguments: Hashable) -> Tensor:
-    """The constant `build(*arguments)` in the type of `x` and on its device. A GPU keeps it for its CUDA graphs."""
-    return build(*arguments).to(x) if x.is_cpu else _keep_constant(x.device, x.dtype, build, *arguments)
-
-
-@functools.cache
-@torch.inference_mode(False)
-def _keep_constant(
-    device: torch.device, dtype: torch.dtype, build: Callable[..., Tensor], *arguments: Hashable
-) -> Tensor:
-    return build(*arguments).to(device, dtype)

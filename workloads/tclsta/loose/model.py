@@ -13,6 +13,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
+from neuro_engine.device import build_like
 from neuro_engine.layers import Readout
 from workloads.pretrained.classifier import SummedClassifier
 from workloads.pretrained.statistics import FeatureStatistics, RidgeHead
@@ -85,7 +86,8 @@ class WindowClassifier(SummedClassifier):
         """(B, classes) from the scores of the attention head (B, W, classes)."""
         clips, count = scores.shape[0], min(int(scores.shape[1]), PREDICTION_WINDOWS)
         # Windows of different spans do not overlap. So one matrix serves all spans, and a graph takes any number
-        smoothed = create_smoothing(count, 1).to(scores.device) @ scores.float().reshape(clips, count, -1)
+        spans = scores.float().reshape(clips, count, -1)
+        smoothed = build_like(spans, create_smoothing, count, 1) @ spans
         return smoothed.reshape(clips, -1, self.statistics.classes).amax(1)
 
     def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:

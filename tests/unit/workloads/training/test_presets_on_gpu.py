@@ -27,9 +27,11 @@ WHOLE_STEPS = (
     *("image-classification from-scratch", "image-classification fine-tuned", "image-classification pretrained"),
     *("image-classification resnet18", "image-classification resnet18-counts"),
     *("super-resolution fast", "super-resolution perceptual", "super-resolution pretrained"),
-    *("tclsta events", "tclsta fine-tuned", "tclsta fused"),
+    *("tclsta events", "tclsta fine-tuned", "tclsta fused", "tclsta loose"),
 )
 """The families whose network and loss are one graph."""
+PLAIN_STEPS = ("super-resolution unet", "super-resolution photos")
+"""Their networks keep spikes for the loss, which a replay would not renew."""
 STEPS = 8
 
 
@@ -78,7 +80,7 @@ def test_all_neurons_use_the_kernels_and_the_steps_are_replayed(gpu, monkeypatch
     train(trainer, lambda *_: seen.reads.append(len(support.device.host_reads)))
     assert not seen.plain_neurons
     assert "without CUDA graphs" not in caplog.text
-    assert trainer._group.graphs.replays >= STEPS - 2
+    assert trainer._group.graphs.replays == 0 if case in PLAIN_STEPS else trainer._group.graphs.replays >= STEPS - 2
     if case not in WHOLE_STEPS:
         return
     if not HAS_GPU:
