@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import gc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -14,7 +13,7 @@ class Capturer:
     """Captures graphs that share their memory. They must be replayed in the order of their capture."""
 
     def __init__(self, device: torch.device) -> None:
-        self._device, self._stream = device, _find_capture_stream(device)
+        self._device, self._stream = device, torch.cuda.Stream(device)
         self._pool = torch.cuda.graph_pool_handle()
 
     @contextmanager
@@ -43,15 +42,6 @@ class Capturer:
                 yield graph.replay
             finally:
                 graph.capture_end()
-
-
-@functools.cache
-def _find_capture_stream(device: torch.device) -> torch.cuda.Stream:
-    """One for all captures, because cuBLAS keeps a workspace for each stream."""
-    stream = torch.cuda.Stream(device)  # type: ignore[no-untyped-call]
-    with torch.cuda.stream(stream):
-        torch.ones(2, 2, device=device).mm(torch.ones(2, 2, device=device))  # the workspace must outlive the graphs
-    return stream
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from collections.abc import Callable, Hashable
 
@@ -57,11 +58,25 @@ class UpdateGraph:
         self._gradients = [torch.empty_like(p) for p in learned]
         _set_gradients(learned, self._gradients)
         try:
-            with cuda.Capturer(learned[0].device).capturing() as replay:
+            with _find_capturer(learned[0].device)[0].capturing() as replay:
                 update()
         finally:
             _set_gradients(learned, gradients)
         return replay
+
+
+@functools.cache
+def _find_capturer(device: torch.device) -> tuple[cuda.Capturer, Callable[[], None]]:
+    """One for all updates, and a graph that keeps its memory. Otherwise each round's optimizer would reserve more.
+
+    An update leaves nothing in that memory, so their order does not matter.
+    """
+    capturer, ones = cuda.Capturer(device), torch.ones(2, 2, device=device)
+    with capturer.warming_up():
+        ones.mm(ones)
+    with capturer.capturing() as never_replayed:
+        ones.mm(ones)
+    return capturer, never_replayed
 
 
 def _set_gradients(parameters: list[Tensor], gradients: list[Tensor] | list[Tensor | None]) -> None:
