@@ -315,6 +315,23 @@ def test_a_package_is_installed_beside_the_version_in_use_and_stays(tmp_path, bo
     assert "expected a wheel for --package, got larks" in board("--package", "larks").stderr
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("device", ["cpu", "cuda:1"])
+def test_only_a_board_with_a_gpu_gets_the_headers_of_python(tmp_path, board, device):
+    (tmp_path / "PKG-INFO").touch()
+    python = next((tmp_path / "bin").glob("python3*"))
+    real = python.rename(tmp_path / "python")
+    programs = {
+        python: f'case $* in *Python.h*) exit 1 ;; esac\nexec {real} "$@"',
+        tmp_path / "bin/apt-get": 'echo "$*" >>"$ROOT/apt"\n[ "$1" = update ]',
+    }
+    for file, text in programs.items():
+        file.write_text(f"#!/bin/sh\n{text}\n")
+        file.chmod(0o755)
+    done = board("agg:9050", "--token", str(tmp_path / "token"), "--device", device)
+    assert (f"installing {python.name}-dev with apt-get" in done.stdout) == (device != "cpu")
+
+
 def test_valid_values_pass_the_check(board):
     for address in ("agg", "agg.example:9050", "[fd00::5]:9050", "[::1]", "10.0.0.5:1"):
         done = board("--check", address, "--memory", "1.5G", "--rest-above", "off", "--proxy", "http://me:pw@proxy:80/")

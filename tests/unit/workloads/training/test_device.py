@@ -71,8 +71,8 @@ def test_a_worker_gets_the_same_result_on_another_device(monkeypatch, workload):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("counting", [True, False])
-def test_the_host_waits_for_the_device_at_most_three_times_in_a_step(monkeypatch, counting):
-    """For the output, the counts, and the check of the gradients."""
+def test_the_host_waits_for_the_device_once_in_a_step(monkeypatch, counting):
+    """One copy brings the loss, the counts, and the checks of weights and gradients."""
     run = _run("video-classification")
     run.trace, run.local_steps = counting, 2
     with pretend() as gpu:
@@ -80,7 +80,7 @@ def test_the_host_waits_for_the_device_at_most_three_times_in_a_step(monkeypatch
         trainer, reads = Trainer(spec.to_run_config(run), "core20_28nm"), []
         trainer.train(trainer.build_initial_shared(), 0, 2, 1, lambda *_: reads.append(len(host_reads)))
     first, second = reads
-    assert second - first == 3, host_reads[first:second]
+    assert second - first == 1, host_reads[first:second]
 
 
 @pytest.mark.slow
