@@ -24,6 +24,8 @@ from neurofed.storage.run_folder import SIMULATION_FILE
 
 _COMPARED_FACTS: Final = ("chips", "parameters", "model_bytes", "version", "commit")
 """Values that can differ between runs, besides their settings."""
+_WORKER_EXAMPLES: Final = "worker_examples"
+_TEST_EXAMPLES: Final = "test_examples"
 COMPARED_TOTALS: Final = (
     "accuracy",
     "loss",
@@ -65,6 +67,7 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
     options |= _collect_by_key([{name: report[name] for name in _COMPARED_FACTS} for report in reports])
     options |= _collect_by_key([report.get("package") or {} for report in reports], "package.")
     options |= _collect_by_key(simulations)
+    options |= _collect_by_key([_count_examples(report) for report in reports])
     evaluated_by = [report["final"]["evaluated_by"] for report in reports]
     if EVALUATED_BY_WORKERS in evaluated_by:
         options["evaluated_by"] = evaluated_by
@@ -80,7 +83,7 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
         "headline": headline,
         "same": {name: values[0] for name, values in options.items() if _all_equal(values)},
         "different": different,
-        "target": _find_common_target(runs, headline),
+        "target": None if _TEST_EXAMPLES in different else _find_common_target(runs, headline),
         "runs": runs,
         "groups": group_runs(runs, different),
         "cost_warning": cost_warning,
@@ -111,6 +114,16 @@ def read_simulation_options(folder: Path) -> JsonObject:
     except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
         raise DataError(f"cannot read {folder / SIMULATION_FILE}: {error}") from None
     return options
+
+
+def _count_examples(report: JsonObject) -> dict[str, int]:
+    """The sizes of a run's data that do not depend on its seed, as the size of a held-out set may."""
+    counts = {}
+    if report.get("data") and (offered := sum(report["data"]["examples"].values())):
+        counts[_WORKER_EXAMPLES] = offered
+    if report["final"]["evaluated_by"] != EVALUATED_BY_WORKERS and (report.get("quality") or {}).get("examples"):
+        counts[_TEST_EXAMPLES] = report["quality"]["examples"]
+    return counts
 
 
 def _find_preset_changes(reports: Sequence[JsonObject]) -> dict[str, list[Any]]:

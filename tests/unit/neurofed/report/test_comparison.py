@@ -340,6 +340,23 @@ def test_unfinished_runs_and_equal_seeds_are_not_averaged() -> None:
         assert group(*(a_run(one, [0.5], seed=seed) for row in names for seed, one in enumerate(row))) == names
 
 
+@pytest.mark.parametrize(
+    ("key", "describe", "name"),
+    [
+        ("quality", lambda count: {"examples": count}, "test_examples"),
+        ("data", lambda count: {"examples": {"worker-0": count - 4, "worker-1": 4}}, "worker_examples"),
+    ],
+)
+def test_runs_on_other_data_are_not_averaged(key, describe, name) -> None:
+    reports = [report_data(fold_all(a_run(one, [0.5], seed=seed))) for seed, one in enumerate("abc")]
+    for report, count in zip(reports, (24, 96, 24), strict=True):
+        report[key] = describe(count)
+    comparison = compare_runs(reports)
+    assert [group["runs"] for group in comparison["groups"]] == [["a", "c"], ["b"]]
+    assert comparison["different"][name] == [24, 96, 24]
+    assert (comparison["target"] is None) == (key == "quality")
+
+
 def test_a_run_without_its_last_sums_is_not_averaged_with_finished_ones() -> None:
     reports = [report_data(fold_all(a_run(name, [0.5], seed=seed))) for seed, name in enumerate("abc")]
     reports[1]["warnings"].append({"kind": "unfinished", "text": ""})
