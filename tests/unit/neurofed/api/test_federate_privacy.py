@@ -50,7 +50,7 @@ def test_adaptive_clipping_is_the_same_on_both_sides(tmp_path):
     expected = read_weights(by_hand.federate(server, tmp_path))
     run = by_hand.federate(client, tmp_path)
     assert by_hand.measure_error(run, expected) < by_hand.LIMIT
-    assert client.clipping_norm == server.clipping_norm != NORM
+    assert client.clipping_norm == server.clipping_norm > NORM  # it has clipped all updates
     assert "norm_bit" not in str(run.report)
     assert "pass equal_weights=True" in str(run.report["notes"])
 
