@@ -84,7 +84,8 @@ def _join(ray: Any, address: str) -> None:
     on_terminate = signal.getsignal(signal.SIGTERM)
     try:
         # An actor returns its output with its result, so that no node's log has it
-        ray.init(address, logging_level=logging.ERROR, log_to_driver=False)
+        with _keep_working_folder_here(ray):
+            ray.init(address, logging_level=logging.ERROR, log_to_driver=False)
     except (OSError, RuntimeError, ValueError, ray.exceptions.RayError) as error:
         cause = str(error.__cause__ or error).strip().partition("\n")[0].rstrip(".")
         raise UnreachableError(
@@ -94,6 +95,21 @@ def _join(ray: Any, address: str) -> None:
     finally:
         if on_terminate is not None and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, on_terminate)  # Ray has replaced it
+
+
+@contextlib.contextmanager
+def _keep_working_folder_here(ray: Any) -> Iterator[None]:
+    """Under `uv run`, `ray.init` would copy the whole working folder to each node, and leave it there for all users.
+
+    Ray reads the variable of this name only when it is imported, which the user's program may have done.
+    """
+    constants = ray._private.ray_constants
+    before = constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV
+    constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = False
+    try:
+        yield
+    finally:
+        constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = before
 
 
 def _require_listener(address: str) -> None:
