@@ -76,13 +76,14 @@ def dat(events, columns=304, rows=240):
 
 
 def aedat2(events, chip="ch.unizh.ini.jaer.chip.retina.DVS128", sides=(128, 128), other=()):
-    """An AEDAT 2 file of a DVS128 or a DAVIS, whose origin is the lower right corner; `other` are addresses."""
+    """An AEDAT 2 file of a DVS128, DVS640 or DAVIS, whose origin is the lower right corner; `other` are addresses."""
     columns, rows = sides
     head = f"#!AER-DAT2.0\r\n# This is a raw AE data file\r\n# AEChip: {chip}\r\n#End Of ASCII Header\r\n".encode()
     body = b"".join(struct.pack(">II", address, 0) for address in other)
     for time, x, y, on in events:
         left, up = columns - 1 - x, rows - 1 - y
         address = up << 8 | left << 1 | (1 - on) if "DVS128" in chip else up << 22 | left << 12 | on << 11
+        address = up << 11 | left << 1 | on if "DVS640" in chip else address
         body += struct.pack(">II", address, time & 0xFFFFFFFF)
     return head + body
 

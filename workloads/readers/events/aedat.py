@@ -8,13 +8,13 @@ import re
 import subprocess
 import sys
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from ..host import NPY_LOCK, ConfigError, DataError, install_command
 from .common import MAX_EVENTS, ReaderResult, Sensor, concatenate_events, parse_text_header, read_words, unwrap_clock
-from .frames import Events
+from .frames import Events, Integers
 from .packed import read_aedat31
 
 _CAMERA: Final = re.compile(r"(dvs|davis|tmpdiff)\D{0,3}(\d{3})", re.IGNORECASE)
@@ -29,38 +29,76 @@ _SENSORS: Final = {
 _RECORD: Final = np.dtype([("address", ">u4"), ("time_us", ">u4")])
 _ANY_SIDE: Final = 1 << 15
 _DECODER_SCRIPT: Final = """
-import importlib, sys
-sys.path.insert(0, sys.argv[1])  # the folder of our packages, because the working folder may have others of that name
+import sys
+sys.path[:] = [sys.argv[1], *filter(None, sys.path)]  # the folder of our packages in place of the working folder
+import importlib
 importlib.import_module(sys.argv[2]).write_events(sys.argv[3])
 """
 
 
-def read_v2(path: Path, sensor: Sensor | None) -> ReaderResult:
-    """Read AEDAT 2: records of a 32-bit address and a 32-bit time in microseconds, big-endian.
+class _AddressBits(NamedTuple):
+    """The meaning of the bits in an address of AEDAT 2. Each value is a mask.
 
-    | address of | ON if | column bits | row bits | not an event if |
-    |---|---|---|---|---|
-    | a DVS128 | bit 0 is 0 | 1 to 7 | 8 to 14 | bit 15 or 31 |
-    | a DAVIS | bit 11 is 1 | 12 to 21 | 22 to 30 | bit 10 or 31 |
-
-    Columns are counted from the right and rows from the bottom.
+    Attributes:
+        column: counted from the right.
+        row: counted from the bottom.
+        polarity: the bit that tells ON from OFF.
+        on: its value in an ON event.
+        other: an address with one of these bits is no event.
     """
+
+    column: int
+    row: int
+    polarity: int
+    on: int
+    other: int
+
+
+_DAVIS_BITS: Final = _AddressBits(0x3FF << 12, 0x1FF << 22, 1 << 11, on=1 << 11, other=1 << 31 | 1 << 10)
+_DVS_BITS: Final = {
+    _SENSORS["128"]: _AddressBits(0x7F << 1, 0x7F << 8, 1, on=0, other=1 << 31 | 1 << 15),
+    _SENSORS["640"]: _AddressBits(0x3FF << 1, 0x3FF << 11, 1, on=1, other=1 << 31),
+}
+"""A DVS of another size has the bits of a DAVIS."""
+
+
+def read_v2(path: Path, sensor: Sensor | None) -> ReaderResult:
+    """Read AEDAT 2: records of a 32-bit address and a 32-bit time in microseconds, big-endian."""
     content = path.read_bytes()
     lines, offset = parse_text_header(content, b"#", "end of ascii header")
     camera = next((line for line in lines if line.lower().startswith("aechip")), "")
     sensor = _look_up_sensor(camera) or sensor
     if sensor is None:
-        raise DataError(f"{path}: the camera {camera!r} is not a DVS128 or DAVIS: set workload.sensor")
+        raise DataError(
+            f"{path}: the camera {camera!r} is not a DVS128, DVS640 or DAVIS: set workload.sensor=COLUMNSxROWS in the "
+            "run that trains the model"
+        )
     records = read_words(path, content, offset, _RECORD)
     address, time = records["address"].astype(np.int64), unwrap_clock(records["time_us"].astype(np.int64), 32)
-    if sensor == _SENSORS["128"] and "davis" not in camera.lower():
-        events = Events(address >> 1 & 0x7F, address >> 8 & 0x7F, address & 1 == 0, time)
-        events = events.where(address & 0x80008000 == 0)
-    else:
-        events = Events(address >> 12 & 0x3FF, address >> 22 & 0x1FF, address >> 11 & 1 == 1, time)
-        events = events.where(address & 0x80000400 == 0)
-    flipped = events._replace(x=sensor.columns - 1 - events.x, y=sensor.rows - 1 - events.y)
-    return concatenate_events(path, [flipped]), sensor
+    bits = _DAVIS_BITS if _is_davis(camera, address) else _DVS_BITS.get(sensor, _DAVIS_BITS)
+    is_event = address & bits.other == 0
+    columns, rows = _select_bits(address, bits.column), _select_bits(address, bits.row)
+    if bits is _DAVIS_BITS and is_event.any() and not rows[is_event].any():
+        raise DataError(
+            f"{path}: the addresses have no rows where a DAVIS of {sensor} pixels has them: check the file's camera "
+            "and workload.sensor. Of other cameras, AEDAT 2 is read only for a DVS128 and a DVS640"
+        )
+    events = Events(sensor.columns - 1 - columns, sensor.rows - 1 - rows, address & bits.polarity == bits.on, time)
+    return concatenate_events(path, [events.where(is_event)]), sensor
+
+
+def _is_davis(camera: str, address: Integers) -> bool:
+    """The size does not tell, because a DAVIS can have that of a DVS. But no DVS uses the bits of a DAVIS's row."""
+    if "davis" in camera.lower():
+        return True
+    if _look_up_sensor(camera):
+        return False
+    rows = address[address & _DAVIS_BITS.other == 0] & _DAVIS_BITS.row
+    return bool(2 * np.count_nonzero(rows) > len(rows))
+
+
+def _select_bits(address: Integers, mask: int) -> Integers:
+    return (address & mask) // (mask & -mask)
 
 
 def read_v3(path: Path, _sensor: Sensor | None) -> ReaderResult:
@@ -82,7 +120,7 @@ def read_v4(path: Path, _sensor: Sensor | None) -> ReaderResult:
     if importlib.util.find_spec("aedat") is None:
         raise ConfigError(f"AEDAT 4 files need a package: run {install_command('events')}")
     root = Path(__file__).parents[__name__.count(".")]
-    command = [sys.executable, "-P", "-c", _DECODER_SCRIPT, str(root), __name__, str(path)]
+    command = [sys.executable, "-c", _DECODER_SCRIPT, str(root), __name__, str(path)]
     process = subprocess.run(command, capture_output=True, check=False)
     if process.returncode:
         last_line = process.stderr.decode(errors="replace").rstrip("\n").rpartition("\n")[2]

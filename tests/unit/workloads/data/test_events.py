@@ -148,6 +148,8 @@ def test_dat_files(tmp_path):
         ("ch.unizh.ini.jaer.chip.retina.DVS128", (128, 128), (0x8000, 0x80000000)),
         ("eu.seebetter.ini.chips.davis.DAVIS240C", (240, 180), (0x400, 0x80000000)),
         ("eu.seebetter.ini.chips.davis.Davis346blue", (346, 260), (0x23000400,)),
+        ("ch.unizh.ini.jaer.chip.retina.DVS640", (640, 480), (0x80000000,)),
+        ("eu.seebetter.ini.chips.davis.Davis640", (640, 480), (0x400,)),
     ],
 )
 def test_aedat2_files_are_turned_upright(tmp_path, chip, sides, other):
@@ -155,6 +157,15 @@ def test_aedat2_files_are_turned_upright(tmp_path, chip, sides, other):
     got = read(tmp_path / "one.aedat", write.aedat2(events, chip, sides, other))
     assert rows_of(got) == events
     assert got.sensor == sides[::-1]
+    without_camera = write.aedat2(events, chip, sides, other).replace(f"# AEChip: {chip}\r\n".encode(), b"")
+    assert rows_of(read(tmp_path / "v2e.aedat", without_camera, got.sensor)) == events
+
+
+def test_aedat2_with_the_bits_of_another_camera_is_refused(tmp_path):
+    content = write.aedat2(made(columns=640, rows=480), "DVS640", (640, 480))
+    for camera in (b"Davis346", b"Davis640", b"Cochlea"):
+        with pytest.raises(DataError, match="no rows where a DAVIS"):
+            read(tmp_path / "one.aedat", content.replace(b"DVS640", camera), Sensor(720, 1280))
 
 
 def test_aedat2_by_hand(tmp_path):
@@ -305,7 +316,7 @@ def test_few_events_outside_of_the_sensor_are_left_out(tmp_path):
         ("a.raw", evt3(0x2001), "the recording has no events"),
         ("a.dat", b"% Version 2\n\x0e\x08", "got type 14 and 8 bytes"),
         ("a.dat", b"% Version 2\n", "got type 255 and 255 bytes"),
-        ("a.aedat", b"#!AER-DAT2.0\r\n12345678", "the camera '' is not a DVS128 or DAVIS"),
+        ("a.aedat", b"#!AER-DAT2.0\r\n12345678", "the camera '' is not a DVS128, DVS640 or DAVIS"),
         ("a.aedat", write.aedat2([(1, 2, 3, 1)])[:-1], "7 bytes after the header are not whole words of 8 bytes"),
         ("a.aedat", b"#!AER-DAT1.0\r\n", "not a known event recording: the file begins with b'#!AER-DAT1.0"),
         ("a.npy", b"\x93NUMPY\x01\x00\x10", "cannot be read as an array of events"),
