@@ -6,12 +6,13 @@ copy's group stay where they are: one black frame in each session must not make 
 
 from __future__ import annotations
 
+import contextlib
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from workloads.data.private.file_digest import hash_content
+from workloads.data.private.file_digest import hash_content, hash_whole_content
 from workloads.data.private.held_out import Example, GroupName
 from workloads.data.private.walk import FileVersion, LeftOut, Reason
 from workloads.readers.clip_paths import ClipPath
@@ -65,21 +66,22 @@ def find_copies(
 def _find_equal_sources(
     folder: Path, sources: Iterable[str], versions: Mapping[str, FileVersion], frames: Mapping[str, Sequence[str]]
 ) -> list[list[str]]:
-    """Files, or folders of frames, with the same content. One is read only if another has its size."""
+    """Files, or folders of frames, with the same content.
+
+    Pieces of one are read only if another has its size, and all of it only if another has these pieces.
+    """
     prefix = f"{folder}/"
-    sizes = {
+    contents: dict[str, Hashable] = {
         source: tuple(versions[file][0] for file in frames[source]) if frames else versions[source][0]
         for source in sources
     }
-    contents: dict[str, Hashable] = {}
-    for source in _select_repeated(sizes):
-        try:
-            if frames:
-                contents[source] = tuple(hash_content(prefix + file, versions[file]) for file in frames[source])
-            else:
-                contents[source] = hash_content(prefix + source, versions[source])
-        except OSError:  # an unreadable file equals no other
-            continue
+    for hash_file in (hash_content, hash_whole_content):
+        suspects = _select_repeated(contents)
+        contents = {}
+        for source in suspects:
+            files = frames[source] if frames else (source,)
+            with contextlib.suppress(OSError):  # an unreadable file equals no other
+                contents[source] = tuple(hash_file(prefix + file, versions[file]) for file in files)
     by_content: dict[Hashable, list[str]] = defaultdict(list)
     for source in _select_repeated(contents):
         by_content[contents[source]].append(source)

@@ -49,11 +49,27 @@ def hash_files(files: Iterable[Path], *, only_ends: bool = False) -> bytes:
 
 @functools.lru_cache(maxsize=1 << 18)
 def hash_content(path: str, version: FileVersion) -> bytes:
-    """A digest of a file's content. Each version is read once. Raises `OSError` if it cannot be read."""
+    """A digest of a file's content, or of pieces of it. Stored states have it, so it must not change.
+
+    Equal digests prove no copy: see `hash_whole_content`. Each version is read once. Raises `OSError` if it cannot be.
+    """
     size_bytes, _, _ = version
     digest = xxhash.xxh3_64(seed=size_bytes)
     with open(path, "rb") as file:  # noqa: PTH123  # `Path` would take as long as a small file
         for offset in range(0, size_bytes, max(_PIECE_BYTES, size_bytes // _PIECES)):
             file.seek(offset)
             digest.update(file.read(_PIECE_BYTES))
+    return digest.digest()
+
+
+@functools.lru_cache(maxsize=1 << 18)
+def hash_whole_content(path: str, version: FileVersion) -> bytes:
+    """As `hash_content`, but of every byte. It is for the few files whose pieces agree with those of another."""
+    size_bytes, _, _ = version
+    if size_bytes <= _PIECES * _PIECE_BYTES:
+        return hash_content(path, version)
+    digest = xxhash.xxh3_64()
+    with Path(path).open("rb") as file:
+        while chunk := file.read(_CHUNK_BYTES):
+            digest.update(chunk)
     return digest.digest()

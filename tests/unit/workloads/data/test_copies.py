@@ -41,6 +41,18 @@ def test_no_worker_scores_what_any_worker_trains_on(tmp_path, place):
         assert len(trained) + len(scored) == 40
 
 
+def test_large_files_are_copies_only_if_all_their_bytes_agree(tmp_path):
+    def draw(mark):
+        return f"{' ' * 70_000}{mark}".ljust(1_200_000)  # between the first two pieces of `hash_content`
+
+    contents = {"train/cat/a.png": 1, "train/dog/b.png": 2, "test/cat/c.png": 3, "test/dog/d.png": 2}
+    folder = write(tmp_path / "all", {path: draw(mark) for path, mark in contents.items()})
+    store = StateStore(tmp_path / "state")
+    for round_number in (1, 2):  # the second round knows the contents that the first has trained on
+        own = OwnFolder("a", {"data-a": str(folder)}).load_round(IMAGES, store, "run", round_number)
+        assert [example.path for example in own.test] == ["test/cat/c.png"]
+
+
 def test_one_black_frame_in_each_session_does_not_join_the_sessions(tmp_path):
     contents = {f"cat/day{day}/{n}.png": f"{day} {n}" if n else "black" for day in range(5) for n in range(3)}
     units = {example.path: example.unit for example in read_folder(write(tmp_path, contents), IMAGES).examples}
