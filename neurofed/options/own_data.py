@@ -14,8 +14,11 @@ from neurofed.v1.monitor_pb2 import WorkerEntry, WorkerState
 MAX_CLASSES: Final = 1000
 """Most classes in a data set."""
 MAX_OFFERS: Final = 16
-MAX_OFFERS_BYTES: Final = 64_000
-"""Largest description that a worker can send of all its data sets."""
+MAX_OFFERS_BYTES: Final = 1 << 20
+"""Largest description that a worker can send of all its data sets.
+
+It holds `MAX_CLASSES` of the longest names with their counts, in any script, and several such data sets in ASCII.
+"""
 
 _DATA_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,39}")
 _MAX_CLASS_CHARS = 100
@@ -51,18 +54,6 @@ def is_class_name(name: str) -> bool:
     return 0 < len(name) <= _MAX_CLASS_CHARS and not _UNSAFE_CHARS.search(name)
 
 
-def limit_offer_size(offer: fleet_pb2.DataOffer, count: int) -> fleet_pb2.DataOffer:
-    """One of `count` offers. If it is too long, it loses the counts of its classes, and then their names."""
-    if offer.ByteSize() > MAX_OFFERS_BYTES // count:
-        for part in (offer, *offer.others):
-            part.class_examples.clear()
-    for part in (*reversed(offer.others), offer):
-        if len(part.classes) > MAX_CLASSES or offer.ByteSize() > MAX_OFFERS_BYTES // count:
-            del part.classes[:], part.renames[:]
-            part.class_examples.clear()
-    return offer
-
-
 def validate_offers(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb2.DataOffer]:
     """Check the data sets that a worker offers, and return them by name.
 
@@ -70,10 +61,11 @@ def validate_offers(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb
         DataError: if there are too many, or one is malformed.
     """
     offers = list(offers)
-    if len(offers) > MAX_OFFERS or sum(offer.ByteSize() for offer in offers) > MAX_OFFERS_BYTES:
+    size_bytes = sum(offer.ByteSize() for offer in offers)
+    if len(offers) > MAX_OFFERS or size_bytes > MAX_OFFERS_BYTES:
         raise DataError(
             f"a worker may offer at most {MAX_OFFERS} data sets, described in {MAX_OFFERS_BYTES} bytes, but offers "
-            f"{len(offers)}: remove some of its --data options"
+            f"{len(offers)} in {size_bytes} bytes: remove some of its --data options, or use --data-tells size"
         )
     for offer in (part for whole in offers for part in (whole, *whole.others)):
         classes = list(offer.classes)
@@ -87,10 +79,10 @@ def validate_offers(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb
             raise DataError(
                 f"the offered data set {offer.name!r} has an invalid number of deleted examples: {offer.deleted}"
             )
-        if len(classes) > MAX_CLASSES or classes != sorted(set(classes)) or not all(map(is_class_name, classes)):
+        if classes != sorted(set(classes)) or not all(map(is_class_name, classes)):
             raise DataError(
                 f"the offered data set {offer.name!r} has an invalid list of {len(classes)} classes: it must be "
-                f"sorted, with at most {MAX_CLASSES} distinct, printable names"
+                "sorted, with distinct, printable names"
             )
         if not all(0 <= count <= offer.examples for count in offer.class_examples.values()):
             raise DataError(f"the offered data set {offer.name!r} has an invalid number of examples in a class")

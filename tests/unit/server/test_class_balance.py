@@ -120,6 +120,36 @@ def test_a_worker_tells_its_counts_only_if_its_owner_allows_it(tmp_path, tells):
     assert watch.offers[0].class_examples == ({"cracked": 1, "sound": 3} if tells == "counts" else {})
 
 
+def offer_many_classes(folder, names):
+    for number, name in enumerate(names):
+        (folder / name).mkdir()
+        for copy in range(1 if number else 4):
+            (folder / name / f"x{number}x{copy}.png").write_text(name)
+    watch = FolderWatch({"own": folder}, "counts")
+    watch.look()
+    return [SimpleNamespace(name=f"w{n}", data=validate_offers(watch.offers)) for n in range(3)]
+
+
+@pytest.mark.slow
+def test_the_most_classes_with_the_longest_names_are_balanced(tmp_path):
+    workers = offer_many_classes(tmp_path, [f"{number:04}".ljust(100, "\u0436") for number in range(1000)])
+    assert agree(workers) == ",".join(["1", *["0.25"] * 999])
+
+
+def test_the_limit_of_offers_holds_the_longest_names_in_any_script():
+    names = [chr(0x20000 + number) * 100 for number in range(1000)]
+    offer = DataOffer(name="own", examples=1 << 30, classes=names, class_examples=dict.fromkeys(names, 1 << 20))
+    assert validate_offers([offer]) == {"own": offer}
+
+
+@pytest.mark.slow
+def test_one_class_too_many_is_counted_and_a_list_of_classes_is_still_balanced(tmp_path):
+    workers = offer_many_classes(tmp_path, [f"c{number:04}" for number in range(1001)])
+    with pytest.raises(ConfigError, match="2 to 1000 classes, but the workers have 1001"):
+        agree(workers)
+    assert agree(workers, settings={"workload.classes": "c0000,c1000"}) == "1,0.25"
+
+
 @pytest.mark.slow
 def test_a_preset_without_a_refit_finds_the_rare_class(tmp_path):
     options = f"--preset tiny --rounds 2 --no-trace --data own={write_workers(tmp_path / 'parts', [(3, 60)] * 3)}"

@@ -8,7 +8,7 @@ import pytest
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.options import spec
-from neurofed.options.own_data import limit_offer_size, validate_offers
+from neurofed.options.own_data import validate_offers
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from server.fleet.uploads import UploadReceiver
@@ -107,7 +107,7 @@ def test_workers_that_told_their_size_are_named_under_secure_aggregation():
         DataOffer(name="a", classes=["b", "a"]),
         DataOffer(name="a", classes=["a", "a"]),
         DataOffer(name="a", classes=["line\nbreak"]),
-        DataOffer(name="a", classes=[f"{n:04}" for n in range(1001)]),
+        DataOffer(name="a", classes=[f"{n:0100}" for n in range(11_000)]),
     ],
 )
 def test_an_offer_that_no_worker_makes_is_refused(offer):
@@ -122,8 +122,6 @@ def test_a_group_offers_what_its_workers_do_together():
     group = merge_offers("camera", [*workers, _worker("untold", DataOffer(name="camera")), _worker("nothing")])
     clips = workers[2].data["camera"]
     assert group == DataOffer(name="camera", kind="images", examples=12, classes=["bird", "cat", "dog"], others=[clips])
-    many = DataOffer(name="camera", kind="images", examples=3000, classes=[f"{n:04}" for n in range(1001)])
-    assert limit_offer_size(many, 1) == DataOffer(name="camera", kind="images", examples=3000)
 
 
 def test_members_keep_their_numbers():
