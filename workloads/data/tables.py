@@ -15,6 +15,7 @@ import itertools
 import math
 import re
 import unicodedata
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -264,7 +265,8 @@ def _has_only_titles(records: Sequence[Record]) -> bool:
     first, *others = records
     below = {cell for record in others for cell in record.cells}
     cells = [cell for cell in first.cells if cell]
-    is_data = any(_FILE_NAME.fullmatch(cell) or cell[-1].isdigit() or cell in below for cell in cells)
+    has_file = _FILE_NAME.fullmatch(first.get(_find_file_position(records[:_HEAD_ROWS])))
+    is_data = has_file or any(cell[-1].isdigit() or cell in below for cell in cells)
     has_names = any(_FILE_NAME.fullmatch(cell) or cell[-1:].isdigit() for cell in below)
     return len(cells) > 1 and has_names and not is_data
 
@@ -330,12 +332,20 @@ def _choose_delimiter(lines: Sequence[str], columns: Sequence[Column]) -> str:
     return max(_DELIMITERS + " ", key=rate)
 
 
-def _is_data(cells: Sequence[str], columns: Sequence[Column]) -> bool:
-    """Whether a row is surely data, in the order of a table without titles."""
+def _find_file_position(records: Sequence[Record]) -> int:
+    """The first column that has mostly names of files below its first row, or else the first column."""
+    rows = records[1:] or records
+    counts = Counter(at for _, cells in rows for at, cell in enumerate(cells) if _FILE_NAME.fullmatch(cell))
+    return min((at for at, count in counts.items() if 2 * count > len(rows)), default=0)
+
+
+def _is_data(cells: Sequence[str], columns: Sequence[Column], file_at: int = 0) -> bool:
+    """Whether a row is surely data. Of texts, only the file's cell tells: `ground_truth.label` is no file."""
     if len(cells) < sum(column.required for column in columns):
         return False
     if columns[0].kind is str:
-        return bool(_FILE_NAME.fullmatch(cells[0]))
+        cell = cells[file_at] if file_at < len(cells) else ""
+        return bool(_FILE_NAME.fullmatch(cell)) and not match_titles([cell], columns)
     pairs = zip(cells, columns, strict=False)
     return all(_NUMBER.fullmatch(cell) for cell, column in pairs if column.required and column.kind is not str)
 
@@ -380,11 +390,12 @@ def _split_header(records: list[Record], columns: Sequence[Column]) -> tuple[Rec
     """The row of titles, if one is known, and the rows of data. Headings above the table are left out."""
     if records and _is_numbered_header(records[0].cells):
         records = [Record(line, cells[0 if records[0].cells[0] else 1 :]) for line, cells in records[1:]]
-    head = list(itertools.takewhile(lambda record: not _is_data(record.cells, columns), records[:_HEAD_ROWS]))
+    file_at = _find_file_position(records[:_HEAD_ROWS]) if columns[0].kind is str else 0
+    head = list(itertools.takewhile(lambda record: not _is_data(record.cells, columns, file_at), records[:_HEAD_ROWS]))
     header = next((record for record in head if _has_all_titles(record.cells, columns)), None)
     if columns[0].kind is str:  # a file name may lack its extension, so only the first full row can hold other titles
         above = list(itertools.takewhile(lambda record: len(record.cells) < 2, head))
-        candidates = [row for row in head[len(above) :][:1] if not any(map(_FILE_NAME.fullmatch, row.cells))]
+        candidates = head[len(above) :][:1]
     else:
         above = list(itertools.takewhile(lambda record: not any(map(_NUMBER.fullmatch, record.cells)), head))
         candidates = [record for record in above[-1:] if len(record.cells) > 1]

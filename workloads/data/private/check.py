@@ -22,6 +22,7 @@ from workloads.data.private.held_out import Example
 from workloads.data.private.inspection import Inspection
 from workloads.data.private.labels.table_names import LABELS
 from workloads.data.private.listing import Layout, Listing
+from workloads.data.private.reading_options import advise_option
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING, match_splits
 from workloads.data.private.walk import LeftOut, Reason
 
@@ -46,6 +47,7 @@ _LEFT_OUT_ADVICE: Final = {
     Reason.NO_PARTNER: "these images are not used: give each a small or a large partner of the same name",
     Reason.PAIR_SIZE: "these images are not used: make the large one of a pair four times as wide and high",
     Reason.NO_LABEL: f"these files are not used: move each into the folder of its class, or list it in {LABELS}",
+    Reason.UNLABELLED: f"these files are not used: if the name is a class, {advise_option('keep_unlabelled', True)}",
     Reason.NOT_LISTED: "the published lists use these clips neither for training nor for the test",
     Reason.BESIDE_CLASSES: "these files are not used: move each into the folder of its class",
     Reason.UNUSED_FOLDER: "these are neither trained on nor held out: move the files that you want to use",
@@ -57,6 +59,7 @@ _LEFT_OUT_ADVICE: Final = {
 }
 _COUNTED_REASONS: Final = (
     Reason.UNUSED_FOLDER,
+    Reason.UNLABELLED,
     Reason.UNUSABLE_NAME,
     Reason.OTHER_CLASS,
     Reason.OTHER_FILE,

@@ -10,7 +10,7 @@ from typing import Final
 
 from neurofed.errors import ConfigError
 from neurofed.options.own_data import is_class_name
-from workloads.data.private.class_names import find_similar_names, normalize_name
+from workloads.data.private.class_names import find_similar_names, means_unlabelled, normalize_name
 from workloads.data.private.content import scan_folder
 from workloads.data.private.listing import Listing
 from workloads.data.private.manifest import Entry
@@ -52,9 +52,13 @@ class ClassFolders:
                 f"{name[:100]!r} cannot be the name of a class: use up to 100 characters without / and \\, no dot at "
                 "the start, and not the name of a system file"
             )
-        if (self.parent / name / UNLABELLED_MARK).exists():
+        if self.is_no_class(name) or (self.parent / name / UNLABELLED_MARK).exists():
             raise ConfigError(f"{name!r} is reserved for unlabelled frames: choose another name")
         return self.parent / name / self.below
+
+    def is_no_class(self, name: str) -> bool:
+        """Whether the files in a folder of this name would be read as unlabelled."""
+        return means_unlabelled(name) and not self.listing.options.keep_unlabelled
 
     def find_top_folder(self, name: str) -> Path:
         """The folder with the class's name: that of `find_folder`, or one above it."""
@@ -106,7 +110,7 @@ def find_class_folders(folder: Path) -> ClassFolders:
         found.folders[label] = folder.joinpath(*parts)
     if found.parent.is_dir():
         for path in found.parent.iterdir():
-            is_left_out = f"{path.relative_to(folder)}/" in listing.left_out
+            is_left_out = f"{path.relative_to(folder)}/" in listing.left_out or found.is_no_class(path.name)
             if path.is_dir() and may_be_data(path.name) and not is_left_out:
                 found.folders.setdefault(normalize_name(path.name), path / found.below)
     return found

@@ -18,6 +18,8 @@ _QUOTES: Final = "\"'`\u2018\u2019\u201a\u201c\u201d\u201e\xab\xbb"
 _STOPS: Final = ".,;:!?\u3001\u3002"
 _NO_VALUE: Final = re.compile(r"nan|<na>|#?n/a|null|[-?]+|#(?:ref!|value!|name\?|div/0!|num!)", re.IGNORECASE)
 """What spreadsheets, pandas and people write for a missing value. `NA` and `none` are often real classes."""
+_UNLABELLED_NAMES: Final = frozenset({"unlabeled", "unlabelled", "nolabel"})
+"""What exports call the examples without a class: FiftyOne `_unlabeled`, Roboflow `Unlabeled`, CVAT `no_label`."""
 
 
 def find_similar_names(names: Iterable[str]) -> list[tuple[str, ...]]:
@@ -44,6 +46,11 @@ def describe_similar_classes(classes: Iterable[str]) -> str:
 def find_missing_values(classes: Iterable[str]) -> list[str]:
     """The classes that look like missing values, sorted."""
     return sorted(filter(_NO_VALUE.fullmatch, classes))
+
+
+def means_unlabelled(name: str) -> bool:
+    """Whether the name of a folder, a label or a column says that its examples have no class, in any spelling."""
+    return _simplify_name(name) in _UNLABELLED_NAMES
 
 
 def create_class_matcher(classes: Collection[str]) -> Callable[[str], str]:

@@ -53,10 +53,15 @@ def arrange_part(examples: Sequence[Example], listing: Listing, *, captioned: bo
     if examples[0].label:
         if len(by_path) < len(examples) or not _reads_back(by_path, listing):
             return _arrange_with_table(examples, listing)
-        options = {"layout": "CLASS/FILE", "tracks": False, "sessions": "across-classes"}
+        options = {"layout": "CLASS/FILE", "sessions": "across-classes", **_record_classes(listing)}
     elif captioned or len(by_path) < len(examples):  # captions name files by their paths
         by_path = {example.path: example for example in examples}
     return Part(by_path, "", {path: example.path for path, example in by_path.items()}, options)
+
+
+def _record_classes(listing: Listing) -> dict[str, Any]:
+    """The options of each part that has classes."""
+    return {"tracks": False} | ({"keep_unlabelled": True} if listing.options.keep_unlabelled else {})
 
 
 def _arrange_pairs(examples: Sequence[Example], listing: Listing) -> Part:
@@ -93,8 +98,9 @@ def _reads_back(by_path: Mapping[str, Example], listing: Listing) -> bool:
         return False
     if max(len(name.encode(errors="surrogateescape")) for name in names) > _MAX_NAME_BYTES:
         return False
+    options = ReadingOptions(**_record_classes(listing))
     try:
-        again = read_tree(Path(), FolderTree(sorted(by_path)), Layout(tuple(KINDS)), ReadingOptions(tracks=False))
+        again = read_tree(Path(), FolderTree(sorted(by_path)), Layout(tuple(KINDS)), options)
     except ConfigError:
         return False
     wanted = {path: (example.label, listing.entries[example.path].group) for path, example in by_path.items()}
@@ -126,7 +132,7 @@ def _arrange_with_table(examples: Sequence[Example], listing: Listing) -> Part:
         group = listing.entries[example.path].group
         writer.writerow([name, example.label, group, *(f"{time_s:.6f}" for time_s in clip.time_range or ())])
         by_path[clip._replace(source=name).format()] = example._replace(unit=group or remove_ending(name))
-    options: dict[str, Any] = {"layout": "FILE", "tracks": False, "tables": [LABELS]}
+    options: dict[str, Any] = {"layout": "FILE", "tables": [LABELS], **_record_classes(listing)}
     if listing.frames:
         options["frame_rate"] = clips[0].frame_rate
     return Part(by_path, text.getvalue(), files, options)

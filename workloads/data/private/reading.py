@@ -10,7 +10,7 @@ from typing import Final
 
 from neurofed.errors import ConfigError
 from workloads.data.private.caption_table import CaptionTable, apply_captions
-from workloads.data.private.class_names import normalize_name
+from workloads.data.private.class_names import means_unlabelled, normalize_name
 from workloads.data.private.folder_files import KINDS, sort_files
 from workloads.data.private.formats import choose_format, list_formats
 from workloads.data.private.frame_entries import find_frames, join_into_folders, label_by_folders
@@ -87,10 +87,11 @@ def read_manifest(
         _read_captions(folder, tree, reading, options)
     if reading.report.names_folders and not as_frames:
         reading.entries = label_by_folders(arrangement.entries, reading.entries)
+    unlabelled = {} if options.keep_unlabelled else _clear_unlabelled(reading.entries)
     reading.test_split, unused = select_splits(
         reading.entries, arrangement.split_folders, by_class=by_class, has_tables=bool(reading.report.used)
     )
-    left_out.update(unused)
+    left_out.update(unused | unlabelled)
     reading.entries = [entry for entry in reading.entries if entry.path not in left_out]
     if by_class:
         reading.has_tracks = assign_groups(reading.entries, options)
@@ -138,6 +139,17 @@ def _explain_outside(files: Sequence[str], entries: Sequence[Entry]) -> dict[str
             unused = (path[:end] for end, char in enumerate(path) if char == "/" and path[: end + 1] not in used)
             name = next(unused, "")
             reasons[path] = LeftOut(Reason.UNUSED_FOLDER, name) if name else LeftOut(Reason.BESIDE_CLASSES)
+    return reasons
+
+
+def _clear_unlabelled(entries: Sequence[Entry]) -> dict[str, LeftOut]:
+    """Take the label from the entries whose label says that they have none, and return the reason for each."""
+    names = set(filter(means_unlabelled, {entry.label for entry in entries}))
+    reasons = {}
+    for entry in entries:
+        if entry.label in names:
+            reasons[entry.path] = LeftOut(Reason.UNLABELLED, entry.label)
+            entry.label = ""
     return reasons
 
 

@@ -47,6 +47,7 @@ class Reason(StrEnum):
     NO_PARTNER = "without a partner"
     PAIR_SIZE = "pairs of the wrong size"
     NO_LABEL = "without a label"
+    UNLABELLED = "marked as unlabelled"
     NOT_LISTED = "not in the lists"
     BESIDE_CLASSES = "beside the classes"
     UNUSED_FOLDER = "unused folders"

@@ -14,6 +14,7 @@ from workloads.data.private.class_folders import find_class_folders
 from workloads.data.private.content import summarize_folder
 from workloads.data.private.listing import Layout, read_folder
 from workloads.data.private.reading_options import OPTIONS_FILE, parse_options
+from workloads.data.private.split import partition_folder, write_partition
 
 IMAGES, CLIPS = Layout(("images",)), Layout(("clips", "recordings"))
 PETS = {f"im{number}": ("cat", "dog")[number % 2] for number in range(8)}
@@ -63,7 +64,13 @@ def test_a_table_with_other_titles_is_refused_until_its_column_is_named(tmp_path
 @pytest.mark.parametrize(
     ("name", "text", "problem"),
     [
-        ("coco.json", json.dumps({"images": [{"file_name": f"{name}.png"} for name in PETS]}), "not an export for"),
+        (
+            "coco.json",
+            json.dumps({"images": [{"file_name": f"{name}.png"} for name in PETS]}),
+            "does not read its struct",
+        ),
+        ("labels.json", json.dumps({"classes": ["cat"], "labels": dict.fromkeys(PETS, 0)}), "does not read its struct"),
+        ("via.csv", format_pets("filename,file_attributes", '{name}.png,"{{""kind"": ""{pet}""}}"'), "attributes are"),
         ("annotations.xml", format_pets("<a>", '<image name="{name}.png"/>'), "save it as CSV"),
         ("labels.csv", format_pets("file,label", "{name}.jpg,{pet}"), "with other endings"),
         ("labels.xlsx", "PK", "save it as CSV"),
@@ -82,6 +89,71 @@ def test_labels_that_cannot_be_read_do_not_become_images_without_classes(tmp_pat
         summarize_folder(tmp_path)
     follow_advice(tmp_path, name, number=-1)
     assert summarize_folder(tmp_path) == ("images", 8, ())
+
+
+@pytest.mark.parametrize(
+    ("titles", "row"),
+    [
+        ("filepath,tags,ground_truth.label", "{name}.png,draft{part},{pet}"),
+        ("filepath,metadata.width,ground_truth.label", "{name}.png,64{part},{pet}"),
+        ("ground_truth.label,filepath,metadata.width", "{pet},{name}.png,64{part}"),
+        ("image.path,metadata.width,ground_truth.label", "{name}.png,64{part},{pet}"),
+        ("Bild,metadata.width,ground_truth.label", "{name}.png,64{part},{pet}"),
+        ("video,metadata.width,ground_truth.label", "{name},64{part},{pet}"),
+    ],
+)
+def test_a_title_with_a_dot_is_a_title(tmp_path, titles, row):
+    write(tmp_path, list_pets("{name}.png"), {"labels.csv": format_pets(titles, row)})
+    with pytest.raises(ConfigError, match="no column has the title 'label'"):
+        read_labels(tmp_path)
+    assert list(read_labels(tmp_path, label="ground_truth.label").values()) == list(PETS.values())
+
+
+@pytest.mark.parametrize("titles", ["data.source,split.name,gt.kind", "Bild1,Teil1,Tier1"])
+def test_a_first_row_that_may_have_titles_does_not_leave_the_classes_to_their_position(tmp_path, titles):
+    write(tmp_path, list_pets("{name}.png"), {"labels.csv": format_pets(titles, "{name}.png,draft{part},{pet}")})
+    with pytest.raises(ConfigError, match=r"line 1 may have unknown titles.*--read file=TITLE --read label=TITLE"):
+        read_labels(tmp_path)
+    file, _, label = titles.split(",")
+    assert list(read_labels(tmp_path, file=file, label=label).values()) == list(PETS.values())
+
+
+@pytest.mark.parametrize("first", ["gone.png,cat,train", "gone.png,photo", "photo,gone.png"])
+def test_a_table_without_titles_may_begin_with_a_missing_file(tmp_path, first):
+    row = first.replace("gone", "{name}").replace("cat", "{pet}").replace("photo", "{pet}")
+    listing = read_folder(write(tmp_path, list_pets("{name}.png"), {"labels.csv": format_pets(first, row)}), IMAGES)
+    assert [example.label for example in listing.examples] == list(PETS.values())
+    assert [place for place, _ in listing.unused_rows] == ["labels.csv, line 1"]
+
+
+@pytest.mark.parametrize("name", ["_unlabeled", "no_label", "Unlabeled", "UNLABELLED", "No label"])
+@pytest.mark.parametrize("source", ["folder", "label", "column"])
+def test_the_name_that_an_export_gives_its_unlabelled_images_is_no_class(tmp_path, name, source):
+    folder, labels = tmp_path / "all", PETS | {f"other{number}": name for number in range(4)}
+    rows = {
+        "label": ["file,label", *(f"{file}.png,{label}" for file, label in labels.items())],
+        "column": [
+            f"file,cat,dog,{name}",
+            *(f"{file}.png,{one == 'cat':d},{one == 'dog':d},{one == name:d}" for file, one in labels.items()),
+        ],
+    }
+    if source == "folder":
+        write(folder, [f"{label}/{file}.png" for file, label in labels.items()])
+        with pytest.raises(ConfigError, match="reserved for unlabelled"):
+            find_class_folders(folder).find_folder(name)
+    else:
+        write(folder, [f"{file}.png" for file in labels], {"labels.csv": "\n".join(rows[source])})
+    listing = read_folder(folder, IMAGES)
+    (warning,) = listing.list_warnings()
+    assert listing.classes == {"cat", "dog"}
+    assert f"{name!r} are left out (4)" in warning
+    (folder / OPTIONS_FILE).write_text(re.findall("write `(.*?)`", warning)[0])
+    write_partition(partition_folder(folder, "a", "iid", 0, alpha=1, classes=1), tmp_path / "parts", int)
+    assert read_folder(tmp_path / "parts/a", IMAGES).classes == {"cat", "dog", name}
+
+
+def test_a_folder_that_has_only_unlabelled_images_suits_a_workload_without_classes(tmp_path):
+    assert summarize_folder(write(tmp_path, list_pets("unlabeled/{name}.png"))) == ("images", 8, ())
 
 
 def list_warnings_of_labels(folder, *labels):

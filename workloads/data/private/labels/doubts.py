@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from neuro_engine.text_files import open_text
-from neurofed.errors import ConfigError
+from neurofed.errors import ConfigError, DataError
 from workloads.data.private.labels.json_tables import NEEDED_COLUMNS
-from workloads.data.private.labels.rows import LabelTable
+from workloads.data.private.labels.rows import LabelTable, split_labels
 from workloads.data.private.labels.survey import TableSurvey, find_label_columns
 from workloads.data.private.labels.table_names import (
     BINARY_ENDINGS,
@@ -70,8 +70,14 @@ def _advise(survey: TableSurvey) -> str:
             "its columns have no known titles: give it a first row with a title for each column, with file for column "
             f"{survey.positions['file'] + 1}, and label for the classes, such as column {positions[0] + 1}"
         )
+    first = next(survey.stream.iter_records())
+    if len(positions) == 1:
+        try:
+            split_labels(first.get(positions[0]), first.line)
+        except DataError as error:  # naming that column would only lead to this refusal
+            return f"its column {survey.stream.titles[positions[0]]!r} cannot be read: {error}"
     advice = f"no column has the title 'label': {_advise_on_columns(survey.stream, positions)}"
-    if is_sentence(next(survey.stream.iter_records()).get(positions[0])):
+    if is_sentence(first.get(positions[0])):
         advice += f". If that column has captions, also {advise_on_caption_name(survey.path)}"
     return advice
 

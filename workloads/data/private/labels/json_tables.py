@@ -13,7 +13,7 @@ from neurofed.storage.text_files import read_json, read_text
 from workloads.data.tables import Record, TableStream
 
 NEEDED_COLUMNS = "the columns file and label, and for parts of videos also start and end"
-UNKNOWN_STRUCTURE = f"it is not an export for classification: convert it to a table with {NEEDED_COLUMNS}"
+UNKNOWN_STRUCTURE = f"NeuroFed does not read its structure: convert it to a table with {NEEDED_COLUMNS}"
 _MAX_COLUMNS = 1024
 JsonObject = dict[str, Any]
 

@@ -9,7 +9,6 @@ from typing import Final
 from workloads.data.tables import Record, TableStream, create_line_error
 
 ONE_HOT_TITLE: Final = "a column for each class"
-_NO_CLASS: Final = "Unlabeled"
 _YES = re.compile(r"1([.,]0+)?(e\+0+)?|true", re.IGNORECASE)
 _NO = re.compile(r"|0([.,]0+)?(e\+0+)?|false", re.IGNORECASE)
 
@@ -33,4 +32,4 @@ def read_one_hot(record: Record, titles: Sequence[str], positions: Sequence[int]
             labels.append(titles[at])
         elif not _NO.fullmatch(cell):
             raise create_line_error(record.line, f"expected 0 or 1 for the class {titles[at]!r}, got {cell[:40]!r}")
-    return [label for label in labels if label != _NO_CLASS] or [""]
+    return labels or [""]
