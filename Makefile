@@ -74,6 +74,11 @@ help:
 	$(@D)/bin/python $(INSTALLER) --no-deps -e .
 	@touch $@
 
+.venv/python3.10/installed: .venv/run # too old for NeuroFed, but an export of an image model runs on it
+	micromamba create -qy -p "$(CURDIR)/$(@D)" --override-channels -c conda-forge python=3.10 pip >/dev/null
+	$(@D)/bin/python -m pip install --quiet numpy onnxruntime pillow scipy
+	@touch $@
+
 .venv/docs: .venv/dev
 	$(INSTALL) -c constraints.txt -e ".[docs]"
 	@touch $@

@@ -15,6 +15,8 @@ from neuro_engine.extras import pip_command
 from neurofed.cli.options import json_option
 from neurofed.errors import ConfigError
 from neurofed.storage.files import convert_write_errors
+from neurofed.storage.modes import PUBLIC
+from neurofed.storage.whole_folders import build_folder
 
 _TEMPLATE_NAME = "my-workload"
 _TEMPLATE_PACKAGE = _TEMPLATE_NAME.replace("-", "_")
@@ -34,9 +36,9 @@ def init(folder: Path, as_json: bool) -> None:
             f"cannot name a workload after the folder {folder.resolve().name!r}: use letters, digits and dashes, and "
             "begin with a letter"
         )
-    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise ConfigError(f"{folder} exists and is not an empty folder: choose another folder")
-    written = sorted(_copy_template(files("neurofed.cli") / "template", folder, name))
+    with build_folder(folder, PUBLIC) as draft:
+        drafted = _copy_template(files("neurofed.cli") / "template", draft, name)
+    written = sorted(folder / path.relative_to(draft) for path in drafted)
     if as_json:
         click.echo(json.dumps({"workload": name, "files": [str(path) for path in written]}))
         return
@@ -50,7 +52,7 @@ def _copy_template(source: Traversable, target: Path, name: str) -> list[Path]:
     package = name.replace("-", "_")
     written: list[Path] = []
     with convert_write_errors(target):
-        target.mkdir(parents=True, exist_ok=True)
+        target.mkdir(exist_ok=True)
     for entry in source.iterdir():
         to = target / entry.name.replace(_TEMPLATE_PACKAGE, package)
         if entry.is_dir():

@@ -16,9 +16,10 @@ from neurofed.plugins import import_extra
 from neurofed.report.data import JsonObject
 from neurofed.report.html import render_html
 from neurofed.report.scalars import RecordedRun, iterate_scalars
-from neurofed.storage.files import convert_write_errors, make_folder
+from neurofed.storage.files import write_atomically
 from neurofed.storage.modes import PUBLIC
 from neurofed.storage.run_folder import REPORT_FILE, REPORT_PAGE
+from neurofed.storage.temporary import explain_write_errors, make_temporary_folder
 
 _MLFLOW_BATCH_SIZE: Final = 1000
 """Most metrics in one request to MLflow."""
@@ -74,14 +75,15 @@ def to_tensorboard(run: RecordedRun, folder: Path) -> Path:
     target: Path = folder / require_run_id(run.report["run_id"])
     if any(target.glob("events.out.tfevents.*")):
         raise DataError(f"{target} already has an export of this run: delete it, or choose another folder")
-    make_folder(target, PUBLIC)
-    with convert_write_errors(target):
-        writer = writers.EventFileWriter(str(target))
+    with make_temporary_folder() as draft, explain_write_errors():
+        writer = writers.EventFileWriter(draft)
         for scalar in iterate_scalars(run):
             value = summary_pb2.Summary.Value(tag=scalar.tag, simple_value=scalar.value)
             summary = summary_pb2.Summary(value=[value])
             writer.add_event(event_pb2.Event(wall_time=scalar.time_unix_s, step=scalar.step, summary=summary))
         writer.close()
+        (file,) = Path(draft).iterdir()
+        write_atomically(target / file.name, file.read_bytes(), PUBLIC)
     return target
 
 

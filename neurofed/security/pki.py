@@ -8,11 +8,11 @@ operator/ viewer/ the --tls-dir of users who start runs, and of users who watch 
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import os
 import re
 import shlex
-import tempfile
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -51,8 +51,9 @@ from neurofed.security.invitations import InvitationFolder
 from neurofed.security.private import write_private
 from neurofed.security.revocation import add_serials, read_serials
 from neurofed.security.tokens import TokenRecord, TokenStore
-from neurofed.storage.files import convert_write_errors, make_folder
-from neurofed.storage.modes import SECRET
+from neurofed.storage.files import convert_write_errors
+from neurofed.storage.modes import SECRET, to_folder_mode
+from neurofed.storage.whole_folders import build_folder
 
 CA_KEY_FILE = "ca.key"
 _RENEW_WITHIN_DAYS = 365
@@ -159,10 +160,8 @@ class Pki:
             )
         if root.resolve() == Path.cwd():  # replacing it would leave the user's shell in a deleted folder
             raise ConfigError(f"{root} is the current folder, which would be replaced: give the name of a new folder")
-        parent = root.absolute().parent
-        make_folder(parent, SECRET)
-        with convert_write_errors(root), tempfile.TemporaryDirectory(prefix=f".{root.name}.", dir=parent) as temporary:
-            draft = Path(temporary) / "pki"
+        with build_folder(root, SECRET) as draft, convert_write_errors(root):
+            draft.chmod(to_folder_mode(SECRET))  # also if an empty folder was open to others
             authority = CertificateAuthority.create()
             write_private(draft / "ca" / CA_FILE, cert_pem(authority.certificate))
             write_private(draft / "ca" / CA_KEY_FILE, key_pem(authority.key))
@@ -173,7 +172,6 @@ class Pki:
                 pki.issue(role, name, days=days)
             for name in workers:
                 pki.issue(Role.WORKER, name, days=days)
-            draft.replace(root)
         return cls(root)
 
     def folder_of(self, role: Role, name: str) -> Path:
@@ -230,12 +228,13 @@ class Pki:
         if role is Role.SERVER:
             hosts = _choose_server_hosts(hosts, folder / CERT_FILE)
         key = read_key(folder / KEY_FILE) if renew else new_key()
-        if role is Role.SERVER and (relay or (name == role and not renew)):
-            self._write_issuer(folder)
-        certificate = self.ca.issue(role, name, key.public_key(), hosts, days)
-        write_private(folder / CA_FILE, self.ca.pem)
-        write_private(folder / KEY_FILE, key_pem(key))
-        write_private(folder / CERT_FILE, cert_pem(certificate))
+        with contextlib.nullcontext(folder) if folder.exists() else build_folder(folder, SECRET) as draft:
+            if role is Role.SERVER and (relay or (name == role and not renew)):
+                self._write_issuer(draft)
+            certificate = self.ca.issue(role, name, key.public_key(), hosts, days)
+            write_private(draft / CA_FILE, self.ca.pem)
+            write_private(draft / KEY_FILE, key_pem(key))
+            write_private(draft / CERT_FILE, cert_pem(certificate))
         if role is not Role.WORKER:
             self._write_holders()
         return folder

@@ -1,14 +1,12 @@
 """A task means the same on the oldest and the newest supported Python, as between an image and a board."""
 
 import json
-import os
 import re
 import subprocess
-import sys
-import sysconfig
 from pathlib import Path
 
 import pytest
+from support.pythons import find_python
 
 ROOT = Path(__file__).parents[2]
 OLDEST, *_, NEWEST = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
@@ -35,16 +33,6 @@ print(json.dumps([found.optimizer, found.lr, found.hidden, found.weights]))
 """
 
 pytestmark = pytest.mark.e2e
-
-
-def find_python(version):
-    if version == sysconfig.get_python_version():
-        return sys.executable
-    folder = f".venv/python{version}"
-    if not (ROOT / folder / "installed").exists():
-        is_required = "pythons" in os.environ.get("NEUROFED_REQUIRE", "").split(",")
-        (pytest.fail if is_required else pytest.skip)(f"needs Python {version}: make {folder}/installed")
-    return ROOT / folder / "bin/python"
 
 
 @pytest.mark.parametrize(("aggregator", "board"), [(OLDEST, NEWEST), (NEWEST, OLDEST)])

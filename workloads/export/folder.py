@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -14,12 +17,15 @@ import torch
 
 from neurofed.errors import ConfigError, DataError
 from neurofed.plugins import import_extra
-from neurofed.storage.files import make_folder, write_atomically
+from neurofed.storage.files import convert_write_errors, write_atomically
+from neurofed.storage.modes import get_private_mode, to_folder_mode
 from neurofed.storage.temporary import explain_write_errors, make_temporary_folder
+from neurofed.storage.whole_folders import build_folder
 from workloads import readers
 from workloads.data.private.folders import list_all_files
 from workloads.notices import warn_once
 from workloads.readers.exported.inputs import GraphInput, TileInput, VideoInput, encode_input
+from workloads.readers.opencv import import_opencv
 
 _COPIED: Final = Path(__file__).with_name("copied")
 _ANSWERS: Final = "samples/answers.json"
@@ -93,30 +99,44 @@ def write_export(model: Exportable, path: Path, check: Path | None = None) -> Ex
     Raises:
         ConfigError: if the answers differ, the folder's name is taken, `check` has no files for the model, or the
             extra `onnx` is missing.
-        StorageError: if a file cannot be written.
+        StorageError: if a file cannot be written. An earlier export then stays whole.
     """
     onnx, folder = import_extra("onnx", "onnx"), locate_folder(path)
     import_extra("onnxruntime", "onnx")
     if folder.exists() and not (folder / _ANSWERS).is_file() and (not folder.is_dir() or any(folder.iterdir())):
         raise ConfigError(f"{folder} exists and is not an export; move it, or give the model another name")
-    with make_temporary_folder() as name, explain_write_errors():
-        draft = Path(name, "export")
+    with build_folder(folder, replaces=True) as draft, make_temporary_folder() as scratch, convert_write_errors(folder):
         lists = [_write_samples(model, draft / _ANSWERS)]
         if check is not None:
-            lists.append(_answer_own_files(model, check, Path(name, "answers.json")))
+            with explain_write_errors():
+                lists.append(_answer_own_files(model, check, Path(scratch, "answers.json")))
         graph = model.build_graph()
         onnx.helper.set_model_props(graph, _list_metadata(model))
         (draft / "model.onnx").write_bytes(graph.SerializeToString())
         del graph  # a pretrained network is large
         _copy_code(draft, model.reader)
         checks = _check(draft, lists)
-        # The answers come first, because they mark the folder as an export even if the rest is interrupted
-        for file in sorted(filter(Path.is_file, draft.rglob("*")), key=lambda file: file != lists[0]):
-            target = folder / file.relative_to(draft)
-            make_folder(target.parent)
-            write_atomically(target, file.read_bytes())
-        write_atomically(path, (draft / "model.onnx").read_bytes())
+        for entry in draft.rglob("*"):
+            entry.chmod(entry.stat().st_mode & to_folder_mode(get_private_mode()))
+        if folder.is_dir() and not draft.is_relative_to(folder):
+            _keep_other_files(folder, draft)
+        write_atomically(path, (draft / "model.onnx").read_bytes())  # last, so that only a rename can still fail
     return Export(folder, checks)
+
+
+def _keep_other_files(earlier: Path, draft: Path) -> None:
+    """Link what the user has put into the earlier export, such as photos or a Python environment."""
+    for entry in earlier.iterdir():
+        kept = draft / entry.name
+        if entry.is_dir() and not entry.is_symlink():
+            kept.mkdir(exist_ok=True)
+            _keep_other_files(entry, kept)
+            shutil.copystat(entry, kept)
+        elif not kept.exists():
+            try:
+                os.link(entry, kept, follow_symlinks=False)
+            except OSError:  # not each disk has hard links
+                shutil.copy2(entry, kept, follow_symlinks=False)
 
 
 def _list_metadata(model: Exportable) -> dict[str, str]:
@@ -164,7 +184,10 @@ def _list_requirements(reader: GraphInput | TileInput) -> list[str]:
     if isinstance(reader, TileInput):
         requirements.append("scipy")
     if isinstance(reader, VideoInput):
-        requirements += ["av>=18", "opencv-python-headless>=4.10"]
+        requirements.append("av>=18")
+        with contextlib.suppress(ConfigError):  # without it, training has not used it either
+            major, minor, *_ = import_opencv().__version__.split(".")
+            requirements.append(f"opencv-python-headless~={major}.{minor}")  # another major version gives other pixels
     if '"tvl1"' in encode_input(reader):
         requirements.append("scikit-image>=0.25")
     return requirements

@@ -7,7 +7,7 @@ from workloads.data.private.examples import Array, Decode, DecodeCache, OwnData,
 from workloads.data.private.folder_files import KINDS
 from workloads.data.private.held_out import HELD_OUT, Example, is_held_out
 from workloads.data.private.listing import Layout, find_splits, list_examples
-from workloads.data.private.walk import may_be_data
+from workloads.readers.file_names import may_be_data
 
 __all__ = [
     "CAPTIONS",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, runtime_checkable
 
 from workloads.readers.answers import STILL_WARNING as STILL_WARNING
 from workloads.readers.answers import UNKNOWN_ABOVE as UNKNOWN_ABOVE
+from workloads.readers.answers import Prediction as Prediction
 
 if TYPE_CHECKING:
     import torch
@@ -210,79 +210,3 @@ class AnswersFiles(Protocol):
 
     def file_answer(self, scores: Mapping[str, float]) -> FileAnswer:
         """Describe how the model answers. `scores` are those of its evaluation; empty if they are not known."""
-
-
-@dataclass(frozen=True, slots=True)
-class Prediction:
-    """The classes of a file or of a window of a video, its caption, or the enlarged image.
-
-    Attributes:
-        file: the file.
-        scores: each class with its confidence from 0 to 1, the best class first. Empty if the file cannot be read.
-        error: why the file cannot be read; otherwise empty.
-        chip_s: time that the chip needs, in seconds, modelled.
-        energy_j: energy of the chip and its DRAM, in joules, modelled.
-        caption: the caption, if the model writes captions.
-        png: the image as the bytes of a PNG file, if the model enlarges images or was asked for its attention.
-        warning: why the answer should not be trusted; otherwise empty.
-        unknown_score: the file's distance from the training data, relative to the threshold of `unknown`. None if the
-            model has no statistics of its training data.
-        start_s: start of the window, in seconds from the first frame. None if the answer is for the whole file.
-        end_s: its end, where the next window starts.
-        video_s: length of the video that has this window.
-    """
-
-    file: Path
-    scores: tuple[tuple[str, float], ...]
-    error: str = ""
-    chip_s: float = 0.0
-    energy_j: float = 0.0
-    caption: str = ""
-    png: bytes = field(default=b"", repr=False)
-    warning: str = ""
-    unknown_score: float | None = None
-    start_s: float | None = None
-    end_s: float | None = None
-    video_s: float | None = None
-
-    @property
-    def unknown(self) -> bool | None:
-        """Whether the file is unlike the training data, so that `label` says little. None if the model cannot tell."""
-        return None if self.unknown_score is None else self.unknown_score > UNKNOWN_ABOVE
-
-    @property
-    def is_still(self) -> bool:
-        """Whether a model that looks for movement has found none."""
-        return self.warning.startswith(STILL_WARNING)
-
-    @property
-    def label(self) -> str:
-        """The best class; empty if the file cannot be read."""
-        return self.scores[0][0] if self.scores else ""
-
-    @property
-    def confidence(self) -> float:
-        """Confidence of the best class, from 0 to 1."""
-        return self.scores[0][1] if self.scores else 0.0
-
-    def view(self, chip: str, top: int = 1) -> dict[str, Any]:
-        """The prediction for JSON: classes, caption or image (in base64), and what the chip needs; or the error.
-
-        Args:
-            chip: name of the chip.
-            top: number of classes.
-        """
-        if self.error:
-            return {"error": self.error}
-        fields: dict[str, Any] = {"png": base64.b64encode(self.png).decode()} if self.png else {"caption": self.caption}
-        if self.scores:
-            fields = {
-                "classes": [{"class": label, "confidence": confidence} for label, confidence in self.scores[:top]]
-            }
-        if self.unknown_score is not None:
-            fields |= {"unknown": self.unknown, "unknown_score": self.unknown_score}
-        if self.warning:
-            fields["warning"] = self.warning
-        if self.start_s is not None and self.end_s is not None:
-            fields = {"start_s": round(self.start_s, 3), "end_s": round(self.end_s, 3), **fields}
-        return {**fields, "modelled": {"chip": chip, "time_s": self.chip_s, "energy_j": self.energy_j}}

@@ -10,7 +10,7 @@ from workloads.own_data import Example
 from workloads.prediction import Prediction
 from workloads.prediction.predictor import Predictor
 from workloads.prediction.scan import FileScan
-from workloads.prediction.timeline import join_windows
+from workloads.readers.answers import join_windows
 from workloads.readers.clip_paths import ClipPath
 
 

@@ -9,7 +9,7 @@ from neurofed.errors import ConfigError, DataError
 from workloads.data.camera.limits import MAX_WINDOW_S
 from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING
 from workloads.prediction import Prediction
-from workloads.prediction.timeline import MIN_WINDOW_S
+from workloads.readers.answers import MIN_WINDOW_S
 from workloads.readers.timeline import ASSUMED_CLIP_S
 from workloads.traits import describe_settings
 

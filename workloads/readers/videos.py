@@ -15,7 +15,7 @@ import math
 from collections.abc import Iterator
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -25,6 +25,9 @@ from .fit import Fit, find_content_size, pad_to_square
 from .host import DataError
 from .video_decoder import FrameConsumer, Selection, VideoDecoder, open_decoder
 from .video_stream import ROUNDING_S, convert_video_errors, import_av
+
+if TYPE_CHECKING:
+    from typing import Self  # an export also runs on Python 3.10
 
 Indices = NDArray[np.int64]
 Bytes = NDArray[np.uint8]

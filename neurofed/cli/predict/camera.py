@@ -13,7 +13,6 @@ from typing import Any, Final
 import click
 
 from neurofed.cli.predict.camera_models import CameraModel, ModelAnswer
-from neurofed.cli.predict.timeline import format_answer
 from neurofed.errors import ConfigError, DataError, StorageError, UnreachableError
 from neurofed.system.terminal import escape_line
 from workloads.data.camera.address import CameraAddress
@@ -23,6 +22,7 @@ from workloads.data.camera.snapshots import CameraFile
 from workloads.data.camera.unlabelled import UnlabelledFolder
 from workloads.prediction import Prediction
 from workloads.prediction.camera import IMAGE_EVERY_S, ModelInput, choose_window_s, needs_label, require_usable
+from workloads.readers.answers import format_answer
 
 _RETRY_S: Final = 1.0
 _NO_MODEL: Final = ModelInput(missing_reason="no model was given")

@@ -16,11 +16,12 @@ from neurofed.cli.completion import complete_runs
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, out_option
 from neurofed.cli.predict.camera_options import refuse_addresses
-from neurofed.cli.predict.timeline import format_picture_suffix, format_span, print_timeline, window_option
+from neurofed.cli.predict.timeline import format_picture_suffix, print_timeline, window_option
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import write_atomically
 from neurofed.storage.run_folder import CAPTIONS_FOLDER
 from neurofed.system.terminal import escape_line
+from workloads.readers.answers import format_span
 
 if TYPE_CHECKING:
     from workloads.prediction import Prediction

@@ -19,19 +19,14 @@ from neurofed.cli.ignored import TLS_OPTIONS, warn_of_options
 from neurofed.cli.imports import pause_garbage_collection
 from neurofed.cli.options import json_option, model_options, out_option, security_options, suggest_runs
 from neurofed.cli.predict.camera_options import camera_options, find_camera, refuse_addresses
-from neurofed.cli.predict.timeline import (
-    format_answer,
-    format_picture_suffix,
-    format_span,
-    print_timeline,
-    window_option,
-)
+from neurofed.cli.predict.timeline import format_picture_suffix, print_timeline, window_option
 from neurofed.cli.predict.watch import FileVersions, RunFollower, read_file_versions, watch_files
 from neurofed.errors import ConfigError, DataError
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
 from neurofed.system.commands import adapt_commands, explain_missing_file
 from neurofed.system.terminal import escape_line, exit_with_reader
+from workloads.readers.answers import DEFAULT_TOP, format_answer, format_line
 
 if TYPE_CHECKING:
     from workloads.prediction import Prediction
@@ -57,7 +52,7 @@ _MAX_PART_BYTES = 48
     metavar="FOLDER",
     help="Also take the files that arrive in FOLDER, until Ctrl-C.",
 )
-@click.option("--top", type=numbers.COUNT, default=5, show_default=True, help="Number of classes to print.")
+@click.option("--top", type=numbers.COUNT, default=DEFAULT_TOP, show_default=True, help="Number of classes to print.")
 @window_option
 @click.option("--chip", default="", help="Chip whose time and energy are modelled. Default: that of the run.")
 @click.option(
@@ -320,8 +315,7 @@ class PredictionPrinter:
 
     def _print_text(self, prediction: Prediction, picture: str) -> None:
         best = format_answer(prediction, self._top) if prediction.scores else ""
-        subject = f"{prediction.file} {span}" if (span := format_span(prediction)) else prediction.file
-        line = f"{subject}: {explain_missing_file(prediction.error) or best or picture or prediction.caption}"
+        line = format_line(prediction, explain_missing_file(prediction.error) or best or picture or prediction.caption)
         line += f" ({picture})" if best and picture else ""
         click.echo(escape_line(line), err=bool(prediction.error))
         if prediction.warning:

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from neurofed import units
 from neurofed.cli import numbers
 from neurofed.system.terminal import escape_line, unprotect
+from workloads.readers.answers import format_time, join_windows
 
 if TYPE_CHECKING:
     from workloads.prediction import Prediction
@@ -37,8 +37,6 @@ def print_timeline(
         print_line: prints one of them.
         join: whether neighbouring windows with the same answer are one line, which has the image of the first.
     """
-    from workloads.prediction.timeline import join_windows
-
     progress = _ProgressLine()
     pending: tuple[Prediction, str] | None = None
 
@@ -59,35 +57,14 @@ def print_timeline(
             if not join:
                 flush()
             if window.end_s and window.video_s:
-                progress.show(f"{_format_time(window.end_s)} of {_format_time(window.video_s)}")
+                progress.show(f"{format_time(window.end_s)} of {format_time(window.video_s)}")
     finally:  # also after Ctrl-C
         flush()
-
-
-def format_answer(prediction: Prediction, top: int) -> str:
-    """The `top` best classes with their confidence, or the caption."""
-    if prediction.is_still and prediction.unknown:
-        return "unknown (nothing moves)"
-    best = ", ".join(f"{label} {units.percent(confidence)}" for label, confidence in prediction.scores[:top])
-    return f"unknown (unlike the training data); nearest: {best}" if prediction.unknown else best or prediction.caption
-
-
-def format_span(window: Prediction) -> str:
-    """Start and end of a window, such as `0:58.0-1:04.5`. Empty for the prediction of a whole file."""
-    if window.start_s is None or window.end_s is None:
-        return ""
-    return f"{_format_time(window.start_s)}-{_format_time(window.end_s)}"
 
 
 def format_picture_suffix(window: Prediction) -> str:
     """What follows the video's name in the name of a window's image, so that the images sort by time."""
     return "" if window.start_s is None else f"-{window.start_s:08.2f}s"
-
-
-def _format_time(time_s: float) -> str:
-    minutes, tenths = divmod(round(10 * time_s), 600)
-    whole = f"{minutes // 60}:{minutes % 60:02}" if minutes >= 60 else str(minutes)
-    return f"{whole}:{tenths / 10:04.1f}"
 
 
 class _ProgressLine:

@@ -23,7 +23,8 @@ from neurofed.storage.temporary import temporary_file
 from workloads.data.camera.occasions import OccasionTracker, Scene, find_scene
 from workloads.data.camera.snapshots import CLIP_ENDING, IMAGE_ENDING, CameraFile
 from workloads.data.camera.thumbnails import REMEMBERED, RecentThumbnails, read_thumbnail
-from workloads.data.private.walk import UNLABELLED_MARK, may_be_data
+from workloads.data.private.walk import UNLABELLED_MARK
+from workloads.readers.file_names import may_be_data
 
 _MARK_TEXT: Final = b"A camera of NeuroFed fills this folder. With this file, the folder is not a class.\n"
 REPLACED_FOLDER: Final = ".replaced"

@@ -15,7 +15,8 @@ from workloads.data.private.content import scan_folder
 from workloads.data.private.listing import Listing
 from workloads.data.private.manifest import Entry
 from workloads.data.private.split_names import TRAIN, is_container, match_splits
-from workloads.data.private.walk import UNLABELLED_MARK, may_be_data
+from workloads.data.private.walk import UNLABELLED_MARK
+from workloads.readers.file_names import may_be_data
 
 _MAX_NAME_BYTES: Final = 255
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from neurofed.errors import ConfigError
+from neurofed.storage.whole_folders import UNFINISHED
 from workloads.data.private.labels.table_names import CSV_ENDINGS, is_table, promises_labels
 from workloads.data.private.reading_options import (
     OPTIONS_FILE,
@@ -18,7 +19,6 @@ from workloads.data.private.reading_options import (
 )
 from workloads.data.private.walk import (
     BROKEN_LINK,
-    UNFINISHED_SPLIT,
     FileVersion,
     FolderTree,
     LeftOut,
@@ -48,7 +48,7 @@ def find_files(folder: Path) -> FolderTree:
     if is_archive(folder.name) and folder.is_file():
         raise NotADirectoryError(0, "it is an archive: unpack it, and use the new folder", str(folder))
     for place in (folder, folder.absolute().parent):
-        if os.path.lexists(place / UNFINISHED_SPLIT):
+        if os.path.lexists(place / UNFINISHED):
             raise ConfigError(f"`neurofed data split` has not finished {place}: delete that folder, and split again")
     tree = walk_folder(folder)
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)

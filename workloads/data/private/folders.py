@@ -6,8 +6,9 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from neurofed.errors import ConfigError
-from workloads.data.private.walk import FolderTree, Reason, may_be_data, walk_folder
+from workloads.data.private.walk import FolderTree, Reason, walk_folder
 from workloads.notices import warn_once
+from workloads.readers.file_names import may_be_data
 
 _MAX_NAMES_IN_LOG = 5
 """Number of unused files that the log names. It counts all of them."""

@@ -21,8 +21,9 @@ from workloads.data.private.labels.table_names import LABELS
 from workloads.data.private.listing import Layout, Listing, read_tree
 from workloads.data.private.pairs import LARGE_FOLDER, SMALL_FOLDER
 from workloads.data.private.reading_options import PAIRS, ReadingOptions
-from workloads.data.private.walk import FolderTree, get_ending, get_name, may_be_data, remove_ending
+from workloads.data.private.walk import FolderTree, get_ending, get_name, remove_ending
 from workloads.readers.clip_paths import ClipPath
+from workloads.readers.file_names import may_be_data
 
 _MAX_NAME_BYTES: Final = 255
 _MAX_STEM_CHARS: Final = 40

@@ -17,6 +17,7 @@ import numpy as np
 from neurofed.errors import ConfigError, DataError
 from neurofed.storage.files import convert_write_errors, make_folder, write_atomically
 from neurofed.storage.modes import find_copy_mode
+from neurofed.storage.whole_folders import build_folder
 from workloads.data.captions import format_captions
 from workloads.data.private.caption_table import CAPTIONS, has_caption_table
 from workloads.data.private.check import describe_unusable_classes
@@ -41,7 +42,7 @@ from workloads.data.private.listing import Layout, Listing, join_copies, read_fo
 from workloads.data.private.parts import Part, arrange_part
 from workloads.data.private.reading_options import RECORD_FILE, advise_option, format_options
 from workloads.data.private.split_names import ADVICE_WITHOUT_TRAINING
-from workloads.data.private.walk import UNFINISHED_SPLIT, Reason, get_ending, get_name, remove_ending
+from workloads.data.private.walk import Reason, get_ending, get_name, remove_ending
 from workloads.partition import Scheme, divide
 from workloads.readers.clip_paths import ClipPath
 
@@ -294,7 +295,6 @@ def _ensure_training(shares: list[list[int]], trainable: Sequence[bool], groups:
 def write_partition(partition: FolderPartition, target: Path, on_file: Callable[[], object]) -> int:
     """Make the folders, with hard links, or with copies if the disk does not support links.
 
-    The parts are written into a hidden folder, and moved up at the end. While that folder exists, they are refused.
     The parts are as private as their source, and not more, because a container or a service may have to read them.
 
     Args:
@@ -307,28 +307,14 @@ def write_partition(partition: FolderPartition, target: Path, on_file: Callable[
 
     Raises:
         ConfigError: if `target` is not such a folder.
-        StorageError: if the files cannot be written. Those already written are removed.
+        StorageError: if the files cannot be written. `target` is then as before.
         OSError: if an example cannot be read.
     """
-    staging = target / UNFINISHED_SPLIT
-    if os.path.lexists(staging):
-        raise ConfigError(f"another split has not finished {target}: delete that folder, or choose a new one")
-    if target.exists() and (not target.is_dir() or any(target.iterdir())):
-        raise ConfigError(f"{target} exists and is not an empty folder; choose a new one")
     if target.resolve().is_relative_to(partition.folder.resolve()):
         raise ConfigError(f"{target} is inside {partition.folder}; choose a folder outside it")
     mode = _find_mode(partition, target)
-    try:
-        copied = sum(_write_part(partition, name, staging / name, mode, on_file) for name in partition.parts)
-        with convert_write_errors(target):
-            for name in partition.parts:
-                (staging / name).rename(target / name)
-            staging.rmdir()
-    except BaseException:
-        for name in (*partition.parts, UNFINISHED_SPLIT):
-            shutil.rmtree(target / name, ignore_errors=True)
-        raise
-    return copied
+    with build_folder(target, mode) as draft:
+        return sum(_write_part(partition, name, draft / name, mode, on_file) for name in partition.parts)
 
 
 def _write_part(partition: FolderPartition, name: str, folder: Path, mode: int, on_file: Callable[[], object]) -> int:

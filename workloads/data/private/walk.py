@@ -13,26 +13,13 @@ from typing import Final, NamedTuple, TypeAlias
 
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, EVENTS_FILE
 from workloads.data.private.split_names import parse_split
+from workloads.readers.file_names import may_be_data
 
-_HIDDEN_PREFIXES: Final = (".", "~$")
-_SYSTEM_NAMES: Final = frozenset(
-    {
-        *("thumbs.db", "ehthumbs.db", "desktop.ini", "$recycle.bin", "system volume information", "found.000"),
-        *("__macosx", "icon\r", "network trash folder", "temporary items", "thevolumesettingsfolder"),
-        *("lost+found", "__pycache__", "#recycle", "#snapshot", "~snapshot"),
-        *("@eadir", "@tmp", "@sharebin", "@sharesnap", "@synoresource", "@synoeastream", "@snapshots"),
-        *("@recycle", "@recently-snapshot", "@transcode", "@__thumb"),
-    }
-)
-"""What Windows, macOS, Linux and NAS boxes leave in folders."""
-_PARTIAL_ENDINGS: Final = (".part", ".partial", ".filepart", ".tmp", ".crdownload", ".download")
 _RUN_MARKS: Final = frozenset({EVENTS_FILE, CHECKPOINTS_FOLDER})
 """Together they mark the folder of a run, whose images are not examples."""
 UNLABELLED_MARK: Final = ".neurofed-unlabelled"
 """It marks a folder in which a camera keeps frames. Inside the data, such a folder is not a class."""
 _UNLABELLED: Final = f"it has a camera's unlabelled frames (marked by the file {UNLABELLED_MARK})"
-UNFINISHED_SPLIT: Final = ".neurofed-unfinished"
-"""The folder in which `data split` writes its parts. It is gone once all of them are in place."""
 BROKEN_LINK: Final = "its target cannot be opened"
 
 
@@ -150,12 +137,6 @@ def _may_repeat(parent: str) -> bool:
 def _leads_back(link: str, parent: str, root: Path) -> bool:
     target = os.path.realpath(link)
     return Path(parent).is_relative_to(target) or root.resolve().is_relative_to(target)
-
-
-def may_be_data(name: str) -> bool:
-    """Whether a name can belong to data, not to a file of the operating system or an unfinished download."""
-    lower = name.lower()
-    return not (lower.startswith(_HIDDEN_PREFIXES) or lower in _SYSTEM_NAMES or lower.endswith(_PARTIAL_ENDINGS))
 
 
 def _is_folder(entry: os.DirEntry[str]) -> bool:

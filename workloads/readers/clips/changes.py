@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
@@ -15,6 +15,9 @@ from ..motion.change import FRAME_FORMAT, MIN_STEP_S, ChangeMeter
 from ..opencv import import_opencv
 from ..videos import Bytes, VideoWindow
 from .other_people import remove_bystanders, remove_passer_by
+
+if TYPE_CHECKING:
+    from typing import Self  # an export also runs on Python 3.10
 
 STEPS_PER_INTERVAL: Final = 2
 MAX_VIEWS: Final = 3

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
@@ -16,6 +16,9 @@ from ..motion.change import ChangeMeter
 from ..motion.pauses import PAUSE_S, MovingFrame, has_pause, iter_moving_frames, shows_movement
 from ..videos import Bytes, VideoWindow
 from .changes import ChangeReader, choose_step_s
+
+if TYPE_CHECKING:
+    from typing import Self  # an export also runs on Python 3.10
 
 PARTS: Final = 12
 """A window begins and ends at one of so many equal parts of its span."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .. import events
-from ..answers import STILL_UNKNOWN_SCORE, STILL_WARNING, UNKNOWN_ABOVE
+from ..answers import STILL_UNKNOWN_SCORE, STILL_WARNING, UNKNOWN_ABOVE, Prediction
 from ..clips.joint import JointReader
 from ..timeline import find_shown_range
 from ..videos import VideoWindow
@@ -20,17 +21,20 @@ from .inputs import VideoInput
 Answer = dict[str, Any]
 
 
-def classify_file(graph: Graph, path: Path) -> Iterator[Answer]:
-    """One answer, or one for each window of a long video. Errors are those of the readers."""
+def classify_file(graph: Graph, path: Path, window_s: float | None = None) -> Iterator[Answer]:
+    """One answer, or one for each window of a long video. Errors are those of the readers.
+
+    With `window_s`, each video has windows of this length. Infinity gives one answer.
+    """
     reader = graph.reader
     if not isinstance(reader, VideoInput) or path.suffix.lower() in events.ENDINGS:
         yield describe_outputs(graph.classes, *graph.run(reader.read(path)))
         return
     with reader.open(path) as video:
-        if not reader.timeline.is_long(video):
+        if window_s == math.inf or not (window_s or reader.timeline.is_long(video)):
             yield _classify_window(graph, reader, video.as_window())
             return
-        for window in reader.timeline.iter_windows(path, video):
+        for window in video.iter_windows(window_s) if window_s else reader.timeline.iter_windows(path, video):
             answer = _classify_window(graph, reader, window)
             if shown := find_shown_range(window):
                 yield {"start_s": round(shown[0], 3), "end_s": round(shown[1], 3), **answer}
@@ -45,6 +49,13 @@ def describe_outputs(classes: Sequence[str], outputs: NDArray[Any], unknown_scor
     if unknown_score is not None:
         answer |= {"unknown": bool(unknown_score > UNKNOWN_ABOVE), "unknown_score": float(unknown_score)}
     return answer
+
+
+def to_prediction(path: Path, answer: Answer) -> Prediction:
+    """An answer that has classes, in the form from which `answers` makes its line."""
+    scores = tuple((one["class"], one["confidence"]) for one in answer["classes"])
+    given = {key: answer[key] for key in ("warning", "unknown_score", "start_s", "end_s") if key in answer}
+    return Prediction(path, scores, **given)
 
 
 def _classify_window(graph: Graph, reader: VideoInput, window: VideoWindow) -> Answer:

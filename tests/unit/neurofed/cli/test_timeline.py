@@ -17,7 +17,7 @@ from support.predict import film, stored_run
 import neurofed
 from neurofed import metrics
 from neurofed.cli import cli
-from neurofed.cli.predict.timeline import format_span, print_timeline
+from neurofed.cli.predict.timeline import print_timeline
 from neurofed.errors import ConfigError
 from neurofed.events.log import EventLog
 from neurofed.v1.control_pb2 import RunSpec
@@ -26,7 +26,8 @@ from workloads import registry
 from workloads.data.private.held_out import Example
 from workloads.own_data import OwnData
 from workloads.prediction import Prediction
-from workloads.prediction.timeline import join_windows, read_clip_s
+from workloads.prediction.timeline import read_clip_s
+from workloads.readers.answers import format_span, join_windows
 from workloads.task import as_task
 
 av = need("av", "video")

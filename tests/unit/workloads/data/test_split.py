@@ -183,12 +183,12 @@ def test_what_was_written_before_an_error_is_removed(photos, tmp_path):
     (tmp_path / "parts").mkdir()
 
     def fail():
-        if len(list((tmp_path / "parts").rglob("*.png"))) == 40:
+        if len(list(tmp_path.glob(".*/**/*.png"))) == 40:
             raise StorageError("full")
 
     with pytest.raises(StorageError):
         write_partition(division, tmp_path / "parts", fail)
-    assert list((tmp_path / "parts").iterdir()) == []
+    assert [*(tmp_path / "parts").iterdir(), *tmp_path.glob(".*")] == []
     assert len(files(photos)) == 60
 
 
@@ -217,8 +217,9 @@ def test_five_people_and_a_test_split_give_each_of_five_workers_a_person(tmp_pat
         split(tmp_path / "all/train", tmp_path / "undivided", workers=workers)
 
 
-def test_an_unfinished_split_has_no_parts_and_is_refused(photos, tmp_path):
-    target = tmp_path / "parts"
+def test_an_unfinished_split_in_the_working_folder_has_no_parts_and_is_refused(photos, tmp_path, monkeypatch):
+    (target := tmp_path / "parts").mkdir()
+    monkeypatch.chdir(target)
 
     def look():
         assert not list(target.glob("[!.]*"))

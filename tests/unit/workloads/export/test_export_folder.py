@@ -2,6 +2,7 @@
 
 import io
 import shutil
+import subprocess
 from pathlib import Path
 
 import numpy as np
@@ -10,6 +11,7 @@ from click.testing import CliRunner
 from PIL import Image
 from support.exported import predict_alone, run_alone
 from support.predict import stored_run
+from support.pythons import find_python
 
 import neurofed
 from neurofed.cli import cli
@@ -57,6 +59,32 @@ def test_an_image_model_is_checked_on_the_users_files_but_keeps_none(photos):
     assert done.stderr.startswith("mine/broken.png: cannot be read as an image")
 
 
+def test_an_export_prints_the_lines_of_predict_for_a_folder(photos):
+    export(IMAGES)
+    Path("mine/notes.txt").write_text("no image")
+    shutil.copytree("mine", "elsewhere")
+    for hidden in ("mine/@eaDir", "mine/.cache"):
+        shutil.copytree("elsewhere", hidden)
+    Path("mine/linked").symlink_to("../elsewhere")
+    Path("elsewhere/back").symlink_to("../mine")
+    done = run_alone(FOLDER, "mine")
+    assert done.stdout == CliRunner().invoke(cli, ["predict", "mine", "--run", "r"]).stdout
+    assert (done.returncode, len(done.stdout.splitlines())) == (0, 4)
+    assert "left out 2 of 6 files" in done.stderr
+    assert "the folder has no files that end with" in run_alone(FOLDER, FOLDER / "readers").stderr
+    assert "does not read windows" in run_alone(FOLDER, "--window=1", "mine").stderr
+
+
+@pytest.mark.parametrize("spec", [IMAGES, RunSpec(workload="super-resolution", preset="fast")])
+def test_a_model_of_images_runs_on_the_python_of_a_jetson(spec):
+    python = find_python("3.10")
+    export(spec)
+    done = subprocess.run(
+        [python, FOLDER / "predict.py", "--check", "mine"], capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, len(done.stdout.splitlines())) == (0, 3), done.stderr
+
+
 def test_an_export_that_scales_in_another_way_is_not_written(monkeypatch):
     monkeypatch.setattr(classifier, "prepend_scaling", lambda *arguments: prepend_scaling(*arguments[:-1], "crop"))
     with pytest.raises(ConfigError, match=r"failed its check.*differs by .* points"):
@@ -102,3 +130,6 @@ def test_an_upscaler_removes_noise_and_joins_its_tiles():
     assert np.abs(found - expected).mean() < 0.02
     assert found.std(0).mean() < 10
     assert "File exists" in run_alone(FOLDER, "noisy.png").stderr
+    run_alone(FOLDER, "mine")
+    run_alone(FOLDER, "mine")
+    assert len(list(Path("mine").iterdir())) == 4  # no result is enlarged again

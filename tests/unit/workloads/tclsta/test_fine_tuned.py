@@ -1,6 +1,7 @@
 """TCLSTA's presets `fine-tuned`, `fused` and `kinetics`, with a tiny backbone, on drawn gestures."""
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -8,22 +9,24 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from click.testing import CliRunner
 from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.common import need
 from support.decoding import record_decoding
-from support.exported import predict_alone
+from support.exported import predict_alone, run_alone
 from support.gestures import CLASSES, add_walker, draw_gesture, draw_scene, draw_wall, to_bytes
 from support.tiny_xclip import TINY_LAYOUT, write_tiny_xclip
 
 import neurofed
 from neurofed.api.exporting import write_onnx
 from neurofed.api.trained_model import load_from_run
+from neurofed.cli import cli
 from neurofed.errors import ConfigError, UpdateError
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
 from workloads.prediction import model_file
-from workloads.prediction.timeline import join_windows
+from workloads.readers.answers import join_windows
 from workloads.readers.clips.changes import ChangeReader
 from workloads.readers.clips.other_people import remove_bystanders, remove_passer_by
 from workloads.readers.motion.change import ChangeMeter
@@ -255,3 +258,11 @@ def test_an_export_chooses_the_view_and_finds_the_actions_without_neurofed(prese
         assert answer.get("start_s") == pytest.approx(window.start_s, abs=1e-3)
         assert answer["classes"][0] == {"class": window.label, "confidence": pytest.approx(window.confidence, abs=0.01)}
         assert answer["unknown_score"] == pytest.approx(window.unknown_score, rel=0.02)
+    still = write(tmp_path / "still.mp4", np.stack([draw_gesture("up")[0]] * 30))
+    for arguments in ([still, *files], ["--window=1", files[1]]):
+        ours = CliRunner().invoke(cli, ["predict", "--run", str(run), *map(str, arguments)]).stdout
+        theirs = run_alone(folder, *arguments).stdout
+        assert re.sub(r"[\d.]+ %", "", theirs) == re.sub(r"[\d.]+ %", "", ours) != ""
+        assert still not in arguments or f"{still}: unknown (nothing moves)" in theirs
+    major = need("cv2", "video").__version__.split(".")[0]
+    assert f"opencv-python-headless~={major}." in (folder / "requirements.txt").read_text()
