@@ -46,6 +46,7 @@ PYTHON = (
     "workloads.settings",
     "workloads.partition",
     "workloads.prediction",
+    "workloads.prediction.Prediction",
     "workloads.samples",
     "server.aggregation.base",
     "neurofed.client",

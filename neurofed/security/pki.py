@@ -8,7 +8,6 @@ operator/ viewer/ the --tls-dir of users who start runs, and of users who watch 
 
 from __future__ import annotations
 
-import contextlib
 import ipaddress
 import os
 import re
@@ -53,7 +52,7 @@ from neurofed.security.revocation import add_serials, read_serials
 from neurofed.security.tokens import TokenRecord, TokenStore
 from neurofed.storage.files import convert_write_errors
 from neurofed.storage.modes import SECRET, to_folder_mode
-from neurofed.storage.whole_folders import build_folder
+from neurofed.storage.whole_folders import build_folder, build_or_add_to_folder
 
 CA_KEY_FILE = "ca.key"
 _RENEW_WITHIN_DAYS = 365
@@ -228,7 +227,7 @@ class Pki:
         if role is Role.SERVER:
             hosts = _choose_server_hosts(hosts, folder / CERT_FILE)
         key = read_key(folder / KEY_FILE) if renew else new_key()
-        with contextlib.nullcontext(folder) if folder.exists() else build_folder(folder, SECRET) as draft:
+        with build_or_add_to_folder(folder, SECRET) as draft:
             if role is Role.SERVER and (relay or (name == role and not renew)):
                 self._write_issuer(draft)
             certificate = self.ca.issue(role, name, key.public_key(), hosts, days)

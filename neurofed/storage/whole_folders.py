@@ -62,6 +62,11 @@ def build_folder(target: Path, mode: int | None = None, *, replaces: bool = Fals
             _sync_tree(draft)
 
 
+def build_or_add_to_folder(target: Path, mode: int | None = None) -> contextlib.AbstractContextManager[Path]:
+    """As `build_folder` if `target` is new. Else it is `target` itself, which may have any files of the user."""
+    return contextlib.nullcontext(target) if os.path.lexists(target) else build_folder(target, mode)
+
+
 def _create_taken_error(target: Path) -> ConfigError:
     if os.path.lexists(target / UNFINISHED):
         return ConfigError(f"another command has not finished {target}: empty that folder, or choose a new one")

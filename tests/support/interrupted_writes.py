@@ -58,6 +58,10 @@ def prepare_provision_issue():
     return [TARGET / "worker-gate"], lambda: run_command("provision", "issue", TARGET, "worker", "gate")
 
 
+def prepare_sweep():
+    return [TARGET], lambda: run_command("sweep", "nmnist_fc", "--vary=cores.count=5,10", "--out", TARGET)
+
+
 def prepare_export():
     """A graph of one node replaces another. Its check would take a second in each attempt, and writes nothing."""
     from onnx import TensorProto, helper

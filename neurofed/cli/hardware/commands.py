@@ -183,7 +183,7 @@ def claims(chip: str, definitions: bool, networks: str, preset: str, out: Path |
         with translate_errors("claims"):
             data, show = serialize_figures(compare_with_paper(loaded_chip)), show_figures
     if out is not None:
-        _write_text(out / "claims.json", _format_json(data))
+        _write_texts(out, {"claims.json": _format_json(data)})
     if as_json:
         click.echo(_format_json(data))
         return
@@ -288,14 +288,17 @@ def _write_profile(folder: Path, profile: Profile, data: dict[str, Any]) -> None
     from neurofed.cli.hardware.charts import draw_energy, draw_roofline
 
     trace = chrome_trace(profile.schedule, profile.chip.clock.frequency_hz / 1e6)
-    _write_text(folder / "profile.json", _format_json(data))
-    _write_text(folder / "schedule.trace.json", json.dumps(trace))
     gantt = timeline.draw_timeline(profile.schedule, _PICTURE_WIDTH, profile.chip.clock.frequency_hz)
-    _write_text(folder / "gantt.svg", gantt.to_svg())
-    _write_text(folder / "cores.svg", mesh.draw_mesh(profile, _PICTURE_WIDTH).to_svg())
-    _write_text(folder / "layers.svg", energy.draw_energy(energy.split_energy(profile), _PICTURE_WIDTH).to_svg())
-    _write_text(folder / "roofline.svg", draw_roofline(data["roofline"]))
-    _write_text(folder / "energy.svg", draw_energy(data["energy_by_engine_and_component_j"]))
+    texts = {
+        "profile.json": _format_json(data),
+        "schedule.trace.json": json.dumps(trace),
+        "gantt.svg": gantt.to_svg(),
+        "cores.svg": mesh.draw_mesh(profile, _PICTURE_WIDTH).to_svg(),
+        "layers.svg": energy.draw_energy(energy.split_energy(profile), _PICTURE_WIDTH).to_svg(),
+        "roofline.svg": draw_roofline(data["roofline"]),
+        "energy.svg": draw_energy(data["energy_by_engine_and_component_j"]),
+    }
+    _write_texts(folder, texts)
 
 
 def _write_sweep(folder: Path, data: dict[str, Any]) -> None:
@@ -305,16 +308,18 @@ def _write_sweep(folder: Path, data: dict[str, Any]) -> None:
     writer = csv.DictWriter(table, list(data["points"][0]), lineterminator="\n")
     writer.writeheader()
     writer.writerows(data["points"])
-    _write_text(folder / "sweep.csv", table.getvalue())
-    _write_text(folder / "sweep.json", _format_json(data))
-    _write_text(folder / "pareto.svg", draw_pareto(data["points"], data["pareto"], list(data["axes"])))
+    pareto = draw_pareto(data["points"], data["pareto"], list(data["axes"]))
+    _write_texts(folder, {"sweep.csv": table.getvalue(), "sweep.json": _format_json(data), "pareto.svg": pareto})
 
 
-def _write_text(path: Path, text: str) -> None:
+def _write_texts(folder: Path, texts: dict[str, str]) -> None:
     from neurofed.storage.files import write_atomically
     from neurofed.storage.modes import PUBLIC
+    from neurofed.storage.whole_folders import build_or_add_to_folder
 
-    write_atomically(path, text.encode(), PUBLIC)
+    with build_or_add_to_folder(folder, PUBLIC) as place:
+        for name, text in texts.items():
+            write_atomically(place / name, text.encode(), PUBLIC)
 
 
 def _format_json(data: Any) -> str:

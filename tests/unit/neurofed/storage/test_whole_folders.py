@@ -26,7 +26,7 @@ def build(target, name, **options):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "command", ["split", "split_into_empty_folder", "init", "provision_init", "provision_issue", "export"]
+    "command", ["split", "split_into_empty_folder", "init", "provision_init", "provision_issue", "sweep", "export"]
 )
 def test_a_command_that_is_killed_or_starved_at_any_write_leaves_the_old_or_the_new_target(tmp_path, command):
     if command == "export":
