@@ -258,9 +258,15 @@ def test_an_export_chooses_the_view_and_finds_the_actions_without_neurofed(prese
         assert answer.get("start_s") == pytest.approx(window.start_s, abs=1e-3)
         assert answer["classes"][0] == {"class": window.label, "confidence": pytest.approx(window.confidence, abs=0.01)}
         assert answer["unknown_score"] == pytest.approx(window.unknown_score, rel=0.02)
+
+
+@pytest.mark.slow
+def test_an_export_prints_the_lines_of_predict_and_pins_opencv(fused, tmp_path):
+    folder = write_onnx(load(fused), tmp_path / "model.onnx").folder
     still = write(tmp_path / "still.mp4", np.stack([draw_gesture("up")[0]] * 30))
-    for arguments in ([still, *files], ["--window=1", files[1]]):
-        ours = CliRunner().invoke(cli, ["predict", "--run", str(run), *map(str, arguments)]).stdout
+    long = write(tmp_path / "long.mp4", draw_scene(["up", "down", "up"])[0])
+    for arguments in ([still, long], ["--window=1", long]):
+        ours = CliRunner().invoke(cli, ["predict", "--run", str(fused), *map(str, arguments)]).stdout
         theirs = run_alone(folder, *arguments).stdout
         assert re.sub(r"[\d.]+ %", "", theirs) == re.sub(r"[\d.]+ %", "", ours) != ""
         assert still not in arguments or f"{still}: unknown (nothing moves)" in theirs
