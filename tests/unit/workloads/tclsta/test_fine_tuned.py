@@ -19,12 +19,15 @@ from support.gestures import CLASSES, add_walker, draw_gesture, draw_scene, draw
 from support.tiny_xclip import TINY_LAYOUT, write_tiny_xclip
 
 import neurofed
+from neuro_engine.kernels.choice import is_exporting
+from neuro_engine.models.pretrained.xclip.spiking import SpikingTower
 from neurofed.api.exporting import write_onnx
 from neurofed.api.trained_model import load_from_run
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, UpdateError
 from neurofed.local_fleet import LocalData
 from neurofed.simulation import run as simulation
+from workloads.export import tracing
 from workloads.prediction import model_file
 from workloads.readers.answers import join_windows
 from workloads.readers.clips.changes import ChangeReader
@@ -245,11 +248,27 @@ def test_onnx_has_the_answers_of_the_motion_stream(motion, parts, tmp_path):
     np.testing.assert_allclose(unknown_scores, [one.unknown_score for one in expected], rtol=0.1)
 
 
+def run_towers_in_onnx(monkeypatch):
+    """The last bits of torch's floats flip other spikes in X-CLIP than those of ONNX Runtime, on some processors."""
+    runtime, forward = need("onnxruntime", "onnx"), SpikingTower.forward
+
+    def run(tower, clips):
+        if is_exporting():
+            return forward(tower, clips)
+        for layer in tower.children():
+            layer.unpack_for_export()
+        session = runtime.InferenceSession(tracing._export(tower, (clips,), input_names=["clips"]))
+        return torch.from_numpy(session.run(None, {"clips": clips.numpy()})[0])
+
+    monkeypatch.setattr(SpikingTower, "forward", run)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("preset", ["fused", "kinetics"])
-def test_an_export_chooses_the_view_and_finds_the_actions_without_neurofed(preset, request, tmp_path):
+def test_an_export_chooses_the_view_and_finds_the_actions_without_neurofed(preset, request, monkeypatch, tmp_path):
     run = request.getfixturevalue(preset)
-    folder = write_onnx(load(run), tmp_path / "model.onnx").folder
+    folder = write_onnx(load(run), tmp_path / "model.onnx").folder  # its own check compares with torch's tower
+    run_towers_in_onnx(monkeypatch)
     crossed = write(tmp_path / "crossed.mp4", add_walker(draw_gesture("up")))
     assert len(ChangeReader.from_settings(load(run).settings)(crossed)) > 1
     files = [crossed, write(tmp_path / "long.mp4", draw_scene(["up", "down", "up"])[0])]
