@@ -1,6 +1,6 @@
 """The version of the source. `hatch_build.py` reads this file."""
 
-__version__ = "0.10.0"
+__version__ = "0.11.0.dev0"
 
 
 def parse_minor(version: str) -> tuple[int, ...]:
