@@ -114,7 +114,7 @@ def profile_step(step: Callable[[], object], device: torch.device) -> dict[str, 
     set_up_torch("NeuroFed")
     with torch.profiler.profile(activities=[torch.profiler.ProfilerActivity.CUDA], acc_events=True) as profile:
         time_call(step, 1, device)
-    kernels = [one for one in profile.key_averages() if one.device_type == torch.autograd.DeviceType.CUDA]
+    kernels = [one for one in profile.key_averages() if one.device_type.name == "CUDA"]
     kernels.sort(key=lambda one: -one.self_device_time_total)
     return {
         "kernels": sum(one.count for one in kernels),

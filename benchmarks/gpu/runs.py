@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import torch
 import torch.nn.functional as F
@@ -25,6 +25,7 @@ from benchmarks.fine_tuning.runs import score_model
 from benchmarks.gpu.parts import Bench, PartResult, set_up_torch, time_call
 from benchmarks.simulate import workload as small
 from benchmarks.support.snn import peers
+from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
 from workloads.training import device as process_device
 
@@ -106,7 +107,7 @@ class _SpikingJellyLoop:
         self._adapter = adapter = peers.ADAPTERS["SpikingJelly"]()
         conv, flatten = adapter.layers.Conv2d(3, 8, 3, 4), adapter.layers.Flatten()
         self._model = nn.Sequential(conv, adapter.neuron(), flatten, adapter.layers.Linear(512, small.CLASSES))
-        self._parameters = list(self._model.to(device).parameters())
+        self._parameters: list[torch.Tensor] = list(self._model.to(device).parameters())
         self._global = [parameter.detach().clone() for parameter in self._parameters]
         self._data = [[x.to(device) for x in small.block(client)] for client in range(clients)]
 
@@ -167,7 +168,7 @@ def train_binary_resnet(bench: Bench) -> PartResult:
         "--clients=5", "--processes=5", f"--device={bench.device}",
     )  # fmt: skip
     run = neurofed.open_run(bench.work / "runs" / report["run_id"])
-    model = run.model("best")
+    model = cast(SpikingNetwork, run.model("best"))
     process_device.place(model)
     accuracy = score_model(run.task(), model, photos.list_test())
     row = {

@@ -67,7 +67,9 @@ class SimulatedGrid(BaseGrid):
         """Not possible, because simulated rounds do not overlap."""
         raise ConfigError("simulated rounds do not overlap: use send_and_receive")
 
-    def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
+    def pull_messages(
+        self, reply_to_message_ids: Iterable[str] | None = None, *, message_ids: Iterable[str] | None = None
+    ) -> Iterable[Message]:
         """Not possible, because simulated rounds do not overlap."""
         raise ConfigError("simulated rounds do not overlap: use send_and_receive")
 

@@ -106,9 +106,11 @@ class ObservedGrid(BaseGrid):
         """Calls the engine's `push_messages`."""
         return self._grid.push_messages(messages)
 
-    def pull_messages(self, message_ids: Iterable[str]) -> Iterable[Message]:
+    def pull_messages(
+        self, reply_to_message_ids: Iterable[str] | None = None, *, message_ids: Iterable[str] | None = None
+    ) -> Iterable[Message]:
         """Calls the engine's `pull_messages`."""
-        return self._grid.pull_messages(message_ids)
+        return self._grid.pull_messages(reply_to_message_ids, message_ids=message_ids)
 
     def send_and_receive(self, messages: Iterable[Message], *, timeout: float | None = None) -> Iterable[Message]:
         """Send the messages, and return an iterator over the replies."""

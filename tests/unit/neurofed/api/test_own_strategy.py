@@ -297,14 +297,20 @@ class AppGrid(BaseGrid):
     def get_node_ids(self):
         return range(10, 10 + len(SIZES))
 
-    def send_and_receive(self, messages, timeout=None):
-        return [self.app(message, self.create_context(message.metadata.dst_node_id)) for message in messages]
+    def push_messages(self, messages):
+        for message in messages:
+            vars(message.metadata)["_message_id"] = str(message.metadata.dst_node_id)
+        self.replies = [self.app(message, self.create_context(message.metadata.dst_node_id)) for message in messages]
+        return [message.metadata.message_id for message in messages]
+
+    def pull_messages(self, reply_to_message_ids):
+        return self.replies
 
     def create_context(self, node):
         config = {"partition-id": node - 10, "num-partitions": len(SIZES), "state-dir": str(self.folder)}
         return Context(1, node, config, RecordDict(), {})
 
-    get_nodes = push_messages = pull_messages = None
+    get_nodes = send_and_receive = None
 
 
 @pytest.mark.slow
