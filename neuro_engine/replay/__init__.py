@@ -12,7 +12,6 @@ weights, the meter counts it instead, without graphs.
 
 from __future__ import annotations
 
-import logging
 import os
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
@@ -31,12 +30,11 @@ from neuro_engine.layers.base import TemporalLayer
 from neuro_engine.layers.blocks import move_input
 from neuro_engine.module_snapshot import read_once
 from neuro_engine.pure_loss import PureLoss
-from neuro_engine.replay.captured import CapturedPasses, Function, RandomPassError
+from neuro_engine.replay.captured import CapturedPasses, Function, RandomPassError, warn_of_failed_capture
 from neuro_engine.trace import Trace
 
 MAX_GRAPHS = 4
 """Number of inputs that get graphs. Each keeps the memory of a whole training step."""
-_LOG = logging.getLogger(__name__)
 
 
 class Graphs:
@@ -76,7 +74,7 @@ class Graphs:
             except RandomPassError:
                 self._captured[key] = None
             except RuntimeError as error:
-                _LOG.warning("the GPU trains slower, without CUDA graphs: %s", str(error).partition("\n")[0])
+                warn_of_failed_capture(error)
                 self.enabled, self._captured = False, {}
         self._seen.add(key)
         return self._captured.get(key)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -20,6 +21,7 @@ from neuro_engine.replay import cuda
 from neuro_engine.step_state import StepState
 from neuro_engine.trace import Engine, EngineCount, Trace
 
+_LOG = logging.getLogger(__name__)
 Function = Callable[..., tuple[Tensor, ...]]
 """Takes a module and tensors. Only the first of its results has a gradient."""
 
@@ -30,6 +32,11 @@ class ReplayError(RuntimeError):
 
 class RandomPassError(ReplayError):
     """The forward pass draws random numbers, and a replay would repeat them."""
+
+
+def warn_of_failed_capture(error: RuntimeError) -> None:
+    """Tell the user why training goes on without a graph."""
+    _LOG.warning("the GPU trains slower, without CUDA graphs: %s", str(error).partition("\n")[0])
 
 
 class _RedirectedTrace(Trace):

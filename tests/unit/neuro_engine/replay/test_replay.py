@@ -18,6 +18,7 @@ from neuro_engine.layers.blocks import move_layers
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.pure_loss import PureLoss
+from neuro_engine.replay.updates import UpdateGraph
 from neuro_engine.spike_units import rounding_neuron
 from neuro_engine.trace import Trace
 
@@ -252,3 +253,40 @@ class Reading(nn.Module):
 def test_training_continues_after_a_capture_that_failed(device, caplog):
     assert replays(small(first=Reading()), device) == 0
     assert caplog.text.count("without CUDA graphs") == 1
+
+
+class Descent(torch.optim.Optimizer):
+    """With `drifts`, its update depends on a number that it does not name."""
+
+    def __init__(self, parameters, drifts):
+        super().__init__(parameters, {"lr": 0.5})
+        self.graph, self.drifts, self.calls = UpdateGraph(), drifts, 0
+
+    def step(self):
+        self.graph.run(self, self.update)
+
+    def update(self):
+        self.calls += self.drifts
+        for parameter in self.param_groups[0]["params"]:
+            momentum = self.state[parameter].setdefault("momentum", torch.zeros_like(parameter))
+            parameter.sub_(momentum.add_(parameter.grad), alpha=self.param_groups[0]["lr"] + self.calls)
+
+
+def descend(device, *, drifts, rates):
+    weight = nn.Parameter(torch.zeros(2).to(device))
+    optimizer = Descent([weight], drifts)
+    for number, rate in enumerate(rates, 1):
+        optimizer.param_groups[0]["lr"] = rate
+        weight.grad = torch.tensor([1.0, number]).to(device)
+        optimizer.step()
+    return weight.tolist(), optimizer.graph.replays
+
+
+def test_an_update_is_replayed_with_new_gradients_until_its_rate_changes(device):
+    # The momenta are (1, 1), (2, 3), (3, 6), (4, 10) and (5, 15)
+    assert descend(device, drifts=False, rates=[1, 1, 1, 1, 2]) == ([-20, -50], 2)
+
+
+def test_an_update_whose_replay_differs_keeps_its_plain_result(device, caplog):
+    assert descend(device, drifts=True, rates=[0, 0]) == ([-5, -7], 0)
+    assert "a replay of the update differs" in caplog.text

@@ -349,8 +349,8 @@ def test_unfinished_runs_and_equal_seeds_are_not_averaged() -> None:
 )
 def test_runs_on_other_data_are_not_averaged(key, describe, name) -> None:
     reports = [report_data(fold_all(a_run(one, [0.5], seed=seed))) for seed, one in enumerate("abc")]
-    for report, count in zip(reports, (24, 96, 24), strict=True):
-        report[key] = describe(count)
+    for one, count in zip(reports, (24, 96, 24), strict=True):
+        one[key] = describe(count)
     comparison = compare_runs(reports)
     assert [group["runs"] for group in comparison["groups"]] == [["a", "c"], ["b"]]
     assert comparison["different"][name] == [24, 96, 24]

@@ -32,6 +32,8 @@ WHOLE_STEPS = (
 """The families whose network and loss are one graph."""
 PLAIN_STEPS = ("super-resolution unet", "super-resolution photos")
 """Their networks keep spikes for the loss, which a replay would not renew."""
+IN_CI = ("tclsta fine-tuned", "super-resolution perceptual", "image-classification resnet18-counts", PLAIN_STEPS[0])
+CASES = [pytest.param(case, marks=[] if case in IN_CI else pytest.mark.drill) for case in TINY_RUNS]
 STEPS = 8
 
 
@@ -62,7 +64,7 @@ def train(trainer, report=lambda *_: None, round_number=1):
     return trainer.train(state_arrays(network), 0, 1, round_number, report, options=LocalOptions(steps=STEPS))
 
 
-@pytest.mark.parametrize("case", TINY_RUNS)
+@pytest.mark.parametrize("case", CASES)
 def test_all_neurons_use_the_kernels_and_the_steps_are_replayed(gpu, monkeypatch, caplog, tmp_path, case):
     trainer, seen = prepare(case, tmp_path), SimpleNamespace(captures=0, plain_neurons=0, reads=[])
     fire, capturing = forward.fire, cuda.Capturer.capturing
