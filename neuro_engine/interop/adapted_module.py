@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple, cast
+from typing import Any, Literal, NamedTuple, Protocol, TypeAlias, cast
 
 from torch import Tensor
 
@@ -20,6 +20,8 @@ from neuro_engine.meter.module_calls import shorten_name
 from neuro_engine.network import SpikingNetwork
 
 State = Mapping[str, Tensor]
+TimeReadout: TypeAlias = Literal["sum", "mean", "last", "max"]
+"""How the time steps of an output become one score for each class."""
 
 
 @mark_engine_module
@@ -28,22 +30,35 @@ class ScoreNetwork(SpikingNetwork):
 
     Attributes:
         time_axis: the axis of the time steps in the layers' output; None if there is none.
-        counts_spikes: whether the time steps are added up. Otherwise the result is their mean.
+        readout: how the time steps become scores.
+        moved_axis: where the module has the time steps that converted layers have on axis 0.
         last_output: the module's output in the newest call, for a loss that needs the time steps.
     """
 
     calls_users_code = True  # so the meter watches it
 
     time_axis: int | None = None
-    counts_spikes = False
+    readout: TimeReadout = "mean"
+    moved_axis = 0
     last_output: Any = None
 
     def forward(self, x: Tensor) -> Tensor:
         """The outputs (B, O) for the input (T, B, ...)."""
-        output = self.last_output = super().forward(x).float()
-        if self.time_axis is None:
-            return output
-        return output.sum(self.time_axis) if self.counts_spikes else output.mean(self.time_axis)
+        output = self.last_output = self.move_time(super().forward(x)).float()
+        return output if self.time_axis is None else read_out(output, self.time_axis, self.readout)
+
+    def move_time(self, output: Tensor) -> Tensor:
+        """The output of the layers, with its axes in the module's order."""
+        return output.movedim(0, self.moved_axis).contiguous() if self.moved_axis else output
+
+
+def read_out(output: Tensor, time_axis: int, readout: TimeReadout) -> Tensor:
+    """An output without its time steps."""
+    if readout == "last":
+        return output.select(time_axis, -1)
+    if readout == "max":
+        return output.amax(time_axis)
+    return output.sum(time_axis) if readout == "sum" else output.mean(time_axis)
 
 
 @mark_engine_module
@@ -118,6 +133,13 @@ class FirstCall(NamedTuple):
     input_shape: Sequence[int]
 
 
+class ShapeProof(Protocol):
+    """Tries a converted network on examples of other shapes than those with which it was recorded."""
+
+    def find_difference(self, shape: Sequence[int], *, trains: bool) -> str:
+        """How it differs from its module on such examples, or with `trains` in a step too. Empty if it does not."""
+
+
 @dataclass(frozen=True, slots=True)
 class AdaptedModule:
     """A module as a network for the chip.
@@ -128,7 +150,7 @@ class AdaptedModule:
         restore_state: turns a `state_dict` of the network into one of the module.
         input_layout: how the network takes examples, see `arrange_batch`.
         repeats: number of time steps for which the network takes an example without time; 0 means as it is.
-        note: why the module was not converted, if it has spiking neurons.
+        note: why the module was not converted, if it has spiking neurons; or what a forced conversion loses.
         outputs: number of outputs for an example; 0 unless they are a vector.
         output_shape: of the module's output for a batch of the trial.
         has_clear_time: False if the output's time steps and classes could be either way round.
@@ -136,6 +158,7 @@ class AdaptedModule:
         import_state: undoes `restore_state`, for any `state_dict` of the module.
         declared_kinds: the layers that take analog values whatever the input is.
         takes_spikes: whether the layers of `network` are marked for an input of spikes.
+        proof: None unless the module was converted.
     """
 
     network: SpikingNetwork
@@ -151,6 +174,7 @@ class AdaptedModule:
     import_state: Callable[[State], dict[str, Tensor]] = dict
     declared_kinds: InputKinds = ()
     takes_spikes: bool = False
+    proof: ShapeProof | None = None
 
     @property
     def layout(self) -> InputLayout:
@@ -165,6 +189,12 @@ class AdaptedModule:
     def restore_batch(self, x: Inputs) -> Inputs:
         """Undo `arrange`."""
         return restore_batch(x, self.input_layout)
+
+    def find_difference(self, x: Inputs, *, trains: bool = False) -> str:
+        """How the network differs from the module on an input of this shape. Empty if it does not."""
+        if self.proof is None or not isinstance(examples := self.restore_batch(x), Tensor):
+            return ""
+        return self.proof.find_difference([int(size) for size in examples.shape[1:]], trains=trains)
 
     def build_network(self) -> SpikingNetwork:
         """A copy of the network, in training mode."""

@@ -1,12 +1,13 @@
 """Makes a network for the chip of any torch module, and turns its trained weights back into those of the module.
 
-A module with neurons of snnTorch or SpikingJelly, or with hand-written ones, is converted, if the result gives the same
-outputs and trains in the same way. Any other module keeps its own forward method, and `neuro_engine.meter` counts it.
+A module with neurons of snnTorch or SpikingJelly, or with hand-written ones, is converted, if its call is pure, and the
+result gives the same outputs and trains in the same way. Any other module keeps its own forward method, and
+`neuro_engine.meter` counts it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -46,6 +47,7 @@ def adapt_module(
     original: OriginalModule | None = None,
     keep_forward: str = "",
     check_training: bool = True,
+    force_conversion: bool = False,
     steps: int = 0,
 ) -> AdaptedModule:
     """Make a network of a module. Neither the module nor torch's random generator changes.
@@ -59,6 +61,7 @@ def adapt_module(
         original: the module that the user's functions name, if `module` is a copy of it.
         keep_forward: a reason why the module must train with its own forward method.
         check_training: with False, a conversion needs only the same outputs.
+        force_conversion: whether a module is converted although its call is not pure.
         steps: the time steps of a batch-first module, for the meter. With 0 it guesses them.
 
     Raises:
@@ -82,8 +85,9 @@ def adapt_module(
             call, states = _run_first_batch(call, probe)
         if call.last_outputs is not None:
             keep_forward = "output= chooses several tensors; choose one"
+        convert = partial(convert_module, check_training=check_training, force=force_conversion)
         adapted = _choose_network(
-            call, probe, states, keep_forward, fires=watch.has_seen, check_training=check_training
+            call, probe, states, keep_forward, convert, fires=watch.has_seen, check_training=check_training
         )
         return _inspect(replace(adapted, first_call=_describe_first_call(module, call, probe, states)), probe)
 
@@ -163,7 +167,14 @@ def _describe_first_call(module: nn.Module, call: ModuleCall, probe: Inputs, sta
 
 
 def _choose_network(
-    call: ModuleCall, probe: Inputs, states: Sequence[str], keep_forward: str, *, fires: bool, check_training: bool
+    call: ModuleCall,
+    probe: Inputs,
+    states: Sequence[str],
+    keep_forward: str,
+    convert: Callable[[ModuleCall, Tensor], AdaptedModule],
+    *,
+    fires: bool,
+    check_training: bool,
 ) -> AdaptedModule:
     module, note = call.module, ""
     parts = list(module.modules())
@@ -178,7 +189,7 @@ def _choose_network(
             keep_forward = explain_refusal(ValueError(f"{hooked} has a hook; remove it"), call, probe)
         if not keep_forward and isinstance(probe, Tensor):
             try:
-                return convert_module(copy_module(call), probe, check_training=check_training)
+                return convert(copy_module(call), probe)
             except Exception as error:  # the recorded run executes the user's code
                 keep_forward = explain_refusal(error, call, probe)
         note = f"{type(module).__name__} was not converted, and trains with its own forward method: {keep_forward}"
@@ -227,11 +238,12 @@ def _inspect(adapted: AdaptedModule, probe: Inputs) -> AdaptedModule:
     network = adapted.network
     adapted = replace(adapted, declared_kinds=get_input_kinds(network), takes_spikes=are_spikes(probe))
     output = mark_analog_inputs(network, adapted.arrange(probe))
+    output = network.move_time(output) if isinstance(network, ScoreNetwork) else output
     _try_meter(adapted, probe)
     axes = find_output_axes(adapted.call, probe) if isinstance(network, ScoreNetwork) and output.dim() > 2 else None
     outputs = output.shape[-1] if output.dim() in (2, 3) else 0
     if isinstance(network, ScoreNetwork) and axes is not None:
-        network.time_axis, network.counts_spikes = axes.time_axis, axes.is_spikes
+        network.time_axis, network.readout = axes.time_axis, "sum" if axes.is_spikes else "mean"
         outputs = output.shape[1] if axes.time_axis == 2 else outputs
     has_clear_time = axes is None or axes.is_certain
     return replace(adapted, outputs=outputs, output_shape=tuple(output.shape), has_clear_time=has_clear_time)

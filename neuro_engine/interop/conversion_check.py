@@ -1,23 +1,22 @@
-"""Compares a converted network with its module: their outputs, and a training step."""
+"""Proves a conversion: the module's call is pure, and the network has its outputs and its training step."""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
-from neuro_engine.interop.adapted_module import AdaptedModule
+from neuro_engine.interop.adapted_module import AdaptedModule, ScoreNetwork
 from neuro_engine.interop.module_call import ModuleCall, arrange_batch, find_batch_axis
 from neuro_engine.interop.module_copy import copy_module
 from neuro_engine.interop.module_layout import are_mostly_equal
+from neuro_engine.interop.side_effects import list_changes, read_memory
 from neuro_engine.layers import Dropout
 from neuro_engine.layers.shaping import StepDropout
-from neuro_engine.uncounted import is_library_neuron
 
 _GAIN = 3.0
 """Factor on the weights, so that an untrained network fires."""
@@ -25,6 +24,80 @@ _STEP_TOLERANCE = {torch.float64: 1e-3, torch.float32: 2e-2}
 """Relative error of a tensor's change. In float32, rounding may change a few spikes."""
 _STORAGE_TOLERANCE = 1e-6
 """Weights go back into the module in float32."""
+_LARGE_WEIGHT = 10.0
+"""Beyond the limits to which a forward method may clamp its parameters."""
+
+
+def find_side_effect(call: ModuleCall, probe: Tensor) -> str:
+    """What a call changes besides the states of neurons and norms, as a sentence. Empty if the call is pure.
+
+    The neurons start from 0, so two calls with one input leave equal states. Whatever else differs is a memory.
+    """
+    scratch, inputs = copy_module(call), arrange_batch(probe, call.layout)
+    for is_training in (False, True):
+        parameters, memories = dict(scratch.module.named_parameters()), []
+        for parameter in parameters.values() if is_training else ():
+            parameter.detach().normal_(std=_LARGE_WEIGHT)
+        weights = {name: x.detach().clone() for name, x in parameters.items()}
+        for _ in range(2):
+            with torch.enable_grad(), _SkipDropout():
+                scratch.train(is_training)(inputs)
+            memories.append(read_memory(scratch.module))
+        changed = list_changes(*memories) + list_changes(weights, dict(scratch.module.named_parameters()))
+        if changed:
+            return f"each call changes {changed[0]}"
+    return ""
+
+
+class LengthProof:
+    """An `adapted_module.ShapeProof`. A record has one length, at which a constant looks like the number of steps.
+
+    A length between two proven ones counts as proven.
+
+    Args:
+        adapted: the converted network, which is proven on `probe`.
+        probe: some examples (B, ...). Their values repeat in longer ones, so the result is the same on all machines.
+    """
+
+    def __init__(self, adapted: AdaptedModule, probe: Tensor) -> None:
+        self._adapted, self._probe = adapted, probe
+        self._differences = {(tuple(probe.shape[1:]), trains): "" for trains in (False, True)}
+
+    def find_difference(self, shape: Sequence[int], *, trains: bool) -> str:
+        """See `ShapeProof`."""
+        key = tuple(shape), trains
+        if key not in self._differences and not self._lies_between_proven(*key):
+            with torch.random.fork_rng(devices=[]), torch.inference_mode(False):
+                torch.default_generator.manual_seed(0)
+                self._differences[key] = self._compare(*key)
+        return self._differences.get(key, "")
+
+    def _lies_between_proven(self, shape: tuple[int, ...], trains: bool) -> bool:
+        proven = [
+            other
+            for (other, has_trained), difference in list(self._differences.items())
+            if not difference and other[1:] == shape[1:] and has_trained >= trains
+        ]
+        return bool(proven) and min(proven) <= shape <= max(proven)
+
+    def _compare(self, shape: tuple[int, ...], trains: bool) -> str:
+        try:
+            probe = self._probe
+            for axis, size in enumerate(shape, 1):
+                probe = probe.index_select(axis, torch.arange(size) % probe.shape[axis])
+            check = ConversionCheck(self._adapted, probe)
+        except MemoryError:
+            raise
+        except Exception:  # the user's code may raise anything
+            return "the module fails"
+        if not check.has_same_outputs():
+            return "the converted network gives other outputs than the module"
+        try:
+            if trains:
+                check.require_same_step()
+        except ValueError:
+            return "the converted network trains otherwise than the module"
+        return ""
 
 
 class ConversionCheck:
@@ -58,8 +131,8 @@ class ConversionCheck:
         return output
 
     def _run_network(self) -> Tensor:
-        output: Tensor = self._network.layers(self._adapted.arrange(self._probe))
-        return output
+        network = cast("ScoreNetwork", self._network)
+        return network.move_time(network.layers(self._adapted.arrange(self._probe)))
 
     @torch.no_grad()
     def has_same_outputs(self) -> bool:
@@ -83,15 +156,14 @@ class ConversionCheck:
             if not part.training and "Dropout" in type(part).__name__:
                 raise ValueError(f"{name} stays in evaluation mode; remove this dropout, or let it train")
         before = {name: x.clone() for name, x in module.state_dict().items()}
-        counters = _list_counters(module)
         direction, masks, our_masks = torch.randn_like(self._expected), _SkipDropout(), self._skip_dropout()
         with torch.enable_grad():
             with masks:
                 output = self._run_module()
             output.backward(direction)
             self._run_network().backward(direction)
-        if changed := sorted(name for name, count in _list_counters(module).items() if counters.get(name) != count):
-            raise ValueError(f"each call changes {changed[0]}, so later ones may differ: keep it constant")
+        if masks.has_idle_dropout:
+            raise ValueError("it has a dropout with training=False; pass training=self.training, or remove it")
         if masks.drawn != sum(our_masks):
             raise ValueError(
                 "the converted network would draw other dropout masks; apply each dropout once in each time step, to a "
@@ -131,12 +203,12 @@ class _SkipDropout(TorchFunctionMode):
     """Context manager: dropout changes nothing. `drawn` counts the elements of the masks that it would draw."""
 
     drawn = 0
+    has_idle_dropout = False
 
     def __torch_function__(self, func: Callable[..., Any], types: Any, args: Any = (), kwargs: Any = None) -> Any:
         if func is not nn.functional.dropout:
             return func(*args, **(kwargs or {}))
-        if kwargs["p"] and not kwargs["training"]:
-            raise ValueError("it has a dropout with training=False; pass training=self.training, or remove it")
+        self.has_idle_dropout |= bool(kwargs["p"]) and not kwargs["training"]
         self.drawn += args[0].numel() if kwargs["p"] else 0
         return args[0]
 
@@ -155,16 +227,6 @@ def _explain_wrong_step(module: nn.Module, wrong: list[str]) -> str:
 
 def _count_mask(dropout: nn.Module, x: Tensor) -> int:
     return (x if isinstance(dropout, StepDropout) else x[0]).numel()
-
-
-def _list_counters(module: nn.Module) -> dict[str, float]:
-    """The plain numbers and the integer buffers. Hand-written neurons may change their constants by such a number."""
-    if any(map(is_library_neuron, module.modules())):
-        return {}
-    attributes = ((f"{name}.{key}", x) for name, part in module.named_modules() for key, x in vars(part).items())
-    numbers = {name.lstrip("."): x for name, x in attributes if type(x) in (int, float) and not math.isnan(x)}
-    buffers = ((name, x) for name, x in module.named_buffers() if not name.endswith("num_batches_tracked"))
-    return numbers | {name: int(x) for name, x in buffers if x.numel() == 1 and not x.is_floating_point()}
 
 
 def _cast_inputs(dtype: torch.dtype, _module: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:

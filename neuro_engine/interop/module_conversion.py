@@ -11,7 +11,7 @@ import torch
 from torch import Tensor, nn
 
 from neuro_engine.interop.adapted_module import AdaptedModule, ScoreNetwork, State
-from neuro_engine.interop.conversion_check import ConversionCheck
+from neuro_engine.interop.conversion_check import ConversionCheck, LengthProof, find_side_effect
 from neuro_engine.interop.convert_neurons import (
     ConvertedNeurons,
     convert_snntorch_neurons,
@@ -21,6 +21,7 @@ from neuro_engine.interop.module_call import ModuleCall, OutputSelector
 from neuro_engine.interop.module_copy import copy_module, find_hooked
 from neuro_engine.interop.neuron_fit import convert_written_neurons
 from neuro_engine.interop.neuron_recorder import NeuronRecorder
+from neuro_engine.interop.recorded_graph import TimeLayout
 from neuro_engine.interop.traced import build_network, record_forward
 from neuro_engine.interop.weight_links import WeightLinks, record_links
 from neuro_engine.layers import Current, EngineLayer
@@ -28,8 +29,8 @@ from neuro_engine.network import SpikingNetwork
 from neuro_engine.uncounted import is_library_neuron
 
 
-def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> AdaptedModule:
-    """The converted module.
+def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool, force: bool = False) -> AdaptedModule:
+    """The converted module. With `force`, a call that is not pure gets only a note.
 
     Raises:
         ValueError: unless it gives the module's outputs, and with `check_training` trains as the module does.
@@ -40,9 +41,17 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
     if not (any(map(is_library_neuron, module.modules())) or any(map(_fires, network.modules()))):
         raise ValueError("its output depends on no spikes; return what the neurons feed, or choose it with output=")
     _match_parameters(network, module, links)
+    note = ""
+    if side_effect := find_side_effect(call, probe) if check_training else "":
+        if not force:
+            raise ValueError(f"{side_effect}, so later ones may differ; do that in the Dataset, or outside the module")
+        note = (
+            f"{side_effect}, but the converted network of {type(module).__name__} always repeats one call, because "
+            "the setting force_conversion is true, or is that of a stored model: start a new run without it"
+        )
     restore = partial(_restore_state, network, module, links)
     adopt = partial(_import_state, call, probe, exact=check_training)
-    converted = AdaptedModule(network, call, restore, "time-first", import_state=adopt)
+    converted = AdaptedModule(network, call, restore, "time-first", note=note, import_state=adopt)
     choices = [converted]
     if call.layout == "batch-first":  # a sequence, or one input for all steps
         choices = [*choices * (probe.shape[1] == steps), replace(converted, input_layout="batch-first", repeats=steps)]
@@ -50,10 +59,10 @@ def convert_module(call: ModuleCall, probe: Tensor, *, check_training: bool) -> 
         if (check := ConversionCheck(adapted, probe)).has_same_outputs():
             if check_training:
                 check.require_same_step()
-            return adapted
+            return replace(adapted, proof=LengthProof(adapted, probe)) if check_training else adapted
     raise ValueError(
-        "the converted network gives other outputs; start all neurons at zero in each call, and compute the same in "
-        "each time step, in training and in evaluation"
+        "the converted network gives other outputs, for an unknown cause; check that the module computes the same in "
+        "each time step, in training and in evaluation, and that its neurons start at zero"
     )
 
 
@@ -63,7 +72,16 @@ def find_lost_hook(module: nn.Module) -> str | None:
     for parameter in scratch.parameters():
         for key in _list_autapse_hooks(parameter):
             (parameter._backward_hooks or {}).pop(key)
+    for part in filter(is_library_neuron, scratch.modules()):
+        for parameter in part.parameters():  # the check of a step judges these
+            hooks = parameter._backward_hooks or {}
+            for key in [key for key, hook in hooks.items() if _is_of_snntorch(hook)]:
+                hooks.pop(key)
     return find_hooked(scratch)
+
+
+def _is_of_snntorch(hook: object) -> bool:
+    return str(getattr(hook, "__module__", "")).startswith("snntorch.")
 
 
 def _list_autapse_hooks(parameter: Tensor) -> dict[int, Callable[[Tensor], Tensor | None]]:
@@ -91,7 +109,9 @@ def _build_network(call: ModuleCall, probe: Tensor, *, exact: bool) -> tuple[Sco
         nodes, last, steps = record_forward(call.module, neurons_of, example.contiguous(), output, make_recorder)
         if one_step:  # the caller has the loop over time
             nodes = {name: replace(node, repeats=True) for name, node in nodes.items()}
-        return ScoreNetwork(dict(build_network(nodes, neurons_of, last, steps, exact=exact).layers)), steps
+        network = ScoreNetwork(dict(build_network(nodes, neurons_of, last, steps, exact=exact).layers))
+    network.moved_axis = last.axis if last.time is TimeLayout.MOVED else 0
+    return network, steps
 
 
 def _import_state(call: ModuleCall, probe: Tensor, state: State, *, exact: bool) -> dict[str, Tensor]:

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 
-from neuro_engine.engines.deferred import DeferredReads
-from neuro_engine.layers import engine_layers
-from neuro_engine.layers.base import counting_into
 from neuro_engine.meter.nonzeros import hide_operations, is_binary, is_whole
 from neuro_engine.meter.spike_counts import MAX_MEAN_EVENTS, find_step
 from neuro_engine.trace import Engine, EngineCount, PaperOps, Trace
@@ -59,15 +54,3 @@ def _measure_spikes_per_nonzero(x: Tensor, *, is_first: bool, is_constant: bool)
     if is_first and (is_constant or spikes > MAX_MEAN_EVENTS * x.numel()):
         return None
     return spikes / max(1, int(x.count_nonzero()))
-
-
-@contextmanager
-def inspect_inputs(network: nn.Module) -> Iterator[Trace]:
-    """Context manager: yields a trace with the `paper_ops` of the engines' layers, which run one by one."""
-    trace, deferred, layers = InspectingTrace(), DeferredReads(), list(engine_layers(network))
-    with ExitStack() as stack:
-        for _, layer in layers:
-            stack.enter_context(layer.register_forward_pre_hook(lambda *_: None))  # no kernel runs the whole network
-        with counting_into(layers, trace, deferred):
-            yield trace
-        deferred.read()

@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, fields, replace
 from typing import Any, Final
 
 from neuro_engine.chip import Chip
 from neuro_engine.cost.networks.shape import NetworkShape
-from neuro_engine.cost.operation_energy import find_paper_ops
 from neuro_engine.cost.sparsity import LayerSparsity, Sparsity
-from neuro_engine.cost.synthetic import synthetic_trace
 from neuro_engine.geometry import Geometry
 from neuro_engine.studies.profile import Profile, profile
-from neuro_engine.trace import Engine, EngineCount, PaperOps, TensorClass, TensorCount, Trace
+from neuro_engine.trace import Engine, TensorClass, TensorCount, Trace
 from neuro_engine.trace_scaling import select_usual_batches
 
 MAX_LAYERS: Final = 128
@@ -37,7 +35,6 @@ _SIZES: Final = {"in_size": 2**13, "out_size": 2**13, "kernel": 2**6}
 _FLAGS: Final = ("transposed", "static", "per_sample")
 _ROLES: Final = ("values", "readouts", "frozen")
 _DENSITIES: Final = tuple(entry.name for entry in fields(LayerSparsity))
-_PAPER_OPS: Final = ("additions", "multiply_adds", "rate_additions", "rate_multiply_adds")
 _MAX_BATCH, _MAX_MOMENTS = 2**30, 8
 
 
@@ -50,22 +47,16 @@ class MeasuredStep:
         sparsity: the densities of its layers.
         batch: number of samples.
         optimizer_moments: numbers that the optimizer keeps for each weight.
-        paper_ops: the shares of a layer's dense operations in FP, unless they follow from its density.
     """
 
     shape: NetworkShape
     sparsity: Sparsity
     batch: int
     optimizer_moments: int
-    paper_ops: Mapping[str, PaperOps] = field(default_factory=dict)
 
     @classmethod
-    def of_trace(
-        cls, trace: Trace, surrogate_densities: Mapping[str, float], inspected: Trace | None = None
-    ) -> MeasuredStep:
+    def of_trace(cls, trace: Trace, surrogate_densities: Mapping[str, float]) -> MeasuredStep:
         """The mean of a trace's examples, in a batch of the usual size. Layers without synapses are left out.
-
-        `inspected` is a further pass, with the `paper_ops` of the layers for which the trace has none.
 
         Raises:
             ValueError: if no layer has synapses.
@@ -86,9 +77,7 @@ class MeasuredStep:
         moments = round(kept / weights) - 1 if (weights := sum(count.dense_ops for count in updates)) else 0
         usual = select_usual_batches(trace)
         batch = round(usual.samples / usual.steps)
-        return cls(
-            shape, Sparsity(layers=layers, origin="measured"), batch, moments, _share_paper_ops(trace, inspected)
-        )
+        return cls(shape, Sparsity(layers=layers, origin="measured"), batch, moments)
 
     @classmethod
     def read(cls, table: Mapping[str, float], name: str, origin: str) -> MeasuredStep:
@@ -118,8 +107,7 @@ class MeasuredStep:
         shape = NetworkShape(name, geometry, "batch" if table.get("batch-norm") else "weight", passes=passes, **roles)
         densities = {layer: LayerSparsity(*map(own.get, _DENSITIES)) for layer, own in layers.items()}
         batch, moments = _read_count(table, "batch", _MAX_BATCH), _read_count(table, "moments", _MAX_MOMENTS)
-        paper_ops = {layer: _read_paper_ops(own) for layer, own in layers.items() if own.keys() & _PAPER_OPS}
-        return cls(shape, Sparsity(layers=densities, origin=origin), batch, moments, paper_ops)
+        return cls(shape, Sparsity(layers=densities, origin=origin), batch, moments)
 
     def table(self) -> dict[str, float]:
         """The numbers that `read` reads; none if the network has too many layers."""
@@ -129,47 +117,13 @@ class MeasuredStep:
             own: dict[str, Any] = {"place": place, **_write_geometry(geometry), "passes": shape.passes.get(layer)}
             own |= {role: 1 for role in _ROLES if layer in getattr(shape, role)}
             own |= {name: getattr(self.sparsity.layers[layer], name) for name in _DENSITIES}
-            if layer in self.paper_ops:
-                own |= {name: getattr(self.paper_ops[layer], name) or None for name in _PAPER_OPS}
             table |= {f"{layer}/{entry}": float(value) for entry, value in own.items() if value is not None}
         fits = len(shape.layers) <= MAX_LAYERS and len("".join(table).encode()) <= _MAX_NAME_BYTES
-        if not fits and self.paper_ops:
-            return replace(self, paper_ops={}).table()
         return table if fits else {}
-
-    def model_trace(self) -> Trace:
-        """The counts of such a step."""
-        trace = synthetic_trace(self.shape, self.sparsity, self.batch)
-        for layer, shares in self.paper_ops.items():
-            trace.record(layer, Engine.FP, EngineCount(paper_ops=shares))
-        return trace
 
     def profile(self, chip: Chip) -> Profile:
         """Its schedule and cost on a chip. Raises `ValueError` as `neuro_engine.studies.profile.profile` does."""
         return profile(self.shape, chip, self.batch, self.sparsity, optimizer_moments=self.optimizer_moments)
-
-
-def _share_paper_ops(trace: Trace, inspected: Trace | None) -> dict[str, PaperOps]:
-    shares = {}
-    for layer, shape in trace.geometry.items():
-        count = trace.count(layer, Engine.FP)
-        if count.paper_ops is not None:
-            if count.paper_ops.multiply_adds or count.paper_ops.rate_additions != count.executed_ops:
-                shares[layer] = count.paper_ops.scale_to(1)
-        elif inspected is not None and (seen := inspected.count(layer, Engine.FP)).paper_ops is not None:
-            # The trace has the density of the whole round, and the further pass the spikes of a non-zero input
-            additions = seen.paper_ops.rate_additions * count.executed_ops / max(1, seen.executed_ops)
-            on_values = seen.paper_ops.scale_to(count.dense_ops).rate_multiply_adds
-            ops = replace(find_paper_ops(count, shape), rate_additions=additions, rate_multiply_adds=on_values)
-            shares[layer] = ops.scale_to(1)
-    return shares
-
-
-def _read_paper_ops(numbers: Mapping[str, float]) -> PaperOps:
-    shares = {name: numbers.get(name, 0.0) for name in _PAPER_OPS}
-    if not all(0 <= share <= _COUNTS["input_spikes"] for share in shares.values()):
-        raise ValueError(f"expected shares of operations from 0 to {_COUNTS['input_spikes']}, got {shares}")
-    return PaperOps(1, **shares)
 
 
 def _write_geometry(geometry: Geometry) -> dict[str, int]:

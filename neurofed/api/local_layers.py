@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from neuro_engine.layer_names import OWN_PREFIX
 from neurofed.errors import CheckpointError, ConfigError
 from neurofed.storage import state_file
 from neurofed.storage.run_folder import STATE_FOLDER
@@ -15,11 +16,12 @@ if TYPE_CHECKING:
     from workloads.prediction.model_file import TrainedModel
 
 
-def has_local_layers(folder: Path) -> bool:
-    """Whether the clients of a run on one machine have stored local layers. It needs no workload."""
+def read_local_names(folder: Path) -> list[str]:
+    """The module's names of the tensors that the clients of a run on one machine keep. It needs no workload."""
     from worker.handlers.trainers import PERSONAL
 
-    return any((folder / STATE_FOLDER).glob(f"*/*/{PERSONAL}-*"))
+    file = next((folder / STATE_FOLDER).glob(f"*/*/{PERSONAL}-*/round-*"), None)
+    return [name.removeprefix(OWN_PREFIX) for name in state_file.read(file)[0]] if file else []
 
 
 def add_local_layers(model: TrainedModel, stored: StoredRun, client: int) -> TrainedModel:

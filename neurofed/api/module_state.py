@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -92,8 +92,12 @@ def read_module_state(folder: Path) -> dict[str, Tensor]:
     return {name: torch.tensor(array) for name, array in arrays.items()}
 
 
-def load_module_state(module: nn.Module, state: Mapping[str, Tensor], first_call: FirstCall | None = None) -> None:
+def load_module_state(
+    module: nn.Module, state: Mapping[str, Tensor], first_call: FirstCall | None = None, kept: Collection[str] = ()
+) -> None:
     """Load all of a `state_dict`, or nothing. An empty tensor stands for the state of neurons, which stays as it is.
+
+    So do the tensors that `kept` names.
 
     Raises:
         CheckpointError: if the module has other tensors.
@@ -120,4 +124,4 @@ def load_module_state(module: nn.Module, state: Mapping[str, Tensor], first_call
             f"the run has trained another network than this {type(module).__name__}: "
             f"{'; '.join(problems[:_NAMES_SHOWN])}{more}. The module has not changed"
         )
-    module.load_state_dict(state)
+    module.load_state_dict({name: x for name, x in state.items() if name not in kept}, strict=not kept)

@@ -8,8 +8,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
+from neuro_engine.layer_names import OWN_PREFIX
 from neurofed.api import trained_model
-from neurofed.api.local_layers import add_local_layers, has_local_layers
+from neurofed.api.local_layers import add_local_layers, read_local_names
 from neurofed.api.module_state import load_module_state, read_first_call, read_module_state
 from neurofed.api.options import StrPath
 from neurofed.api.run_folder import find_event_log, open_stored_run
@@ -136,13 +137,19 @@ class Run:
     def task(self) -> FederatedTask:
         """The run's workload with these settings and the run's seed: its data, and `evaluate(model)`.
 
+        For your own module, its batches are as your DataLoader gives them, which is what `model` takes.
+
         Raises:
             ConfigError: if the workload is not installed here.
         """
         stored = open_stored_run(self.folder)
         with provide_workload(self):
             workload = stored.find_code(self._find_defining_checkpoint(stored)).require()
-        return workload.prepare(self.settings(), self._snapshot.spec.seed)
+        from workloads.torch_module.task import ModuleTask
+        from workloads.torch_module.user_batches import BatchTask
+
+        task: object = workload.prepare(self.settings(), self._snapshot.spec.seed)
+        return cast("FederatedTask", BatchTask(task) if isinstance(task, ModuleTask) else task)
 
     def model(self, version: int | Literal["best"] | None = None, *, client: int | None = None) -> nn.Module:
         """A global model, in evaluation mode. On a pretrained backbone it takes features; `network` takes images.
@@ -160,11 +167,11 @@ class Run:
         trained = self._load_model(version, client)
         trained.require_complete()
         built, model = self._build_model(trained)
-        from workloads.torch_module.example_spec import BatchNetwork
         from workloads.torch_module.task import ModuleTask
+        from workloads.torch_module.user_batches import BatchNetwork
 
         task = cast(object, built)
-        return BatchNetwork(model, task.example_spec).eval() if isinstance(task, ModuleTask) else model
+        return BatchNetwork(model, task).eval() if isinstance(task, ModuleTask) else model
 
     def network(self, version: int | Literal["best"] | None = None, *, client: int | None = None) -> nn.Module:
         """The whole network in evaluation mode, with the scaling of its input and a pretrained backbone.
@@ -188,7 +195,7 @@ class Run:
         Args:
             module: the module that `neurofed.federate` was given, or another one of the same kind.
             version: as for `model`. In a later process than the run's, it needs an installed workload.
-            client: likewise. Without it, the layers of `local=` get their initial values, and a warning says so.
+            client: likewise. Without it, the module's layers of `local=` stay as they are, and a warning says so.
 
         Returns:
             The module, in the same mode as before.
@@ -198,13 +205,13 @@ class Run:
             ConfigError: if the workload is not installed here.
         """
         if self._workload is None and version is None and client is None and (self.folder / MODULE_FILE).is_file():
-            state, is_incomplete = read_module_state(self.folder), has_local_layers(self.folder)
+            state, untrained = read_module_state(self.folder), read_local_names(self.folder)
         else:
             trained = self._load_model(version, client)
-            state, is_incomplete = self._restore_state(trained), trained.lacks_local_layers
-        load_module_state(module, state, read_first_call(self.folder))
-        if is_incomplete:
-            _LOG.warning("the layers of local= have their initial values: for those of a client, pass client=")
+            state, untrained = self._restore_state(trained)
+        load_module_state(module, state, read_first_call(self.folder), kept=untrained)
+        if untrained:
+            _LOG.warning("the layers of local= were not loaded: for those of a client, pass client=")
         return module
 
     def export(self, file: StrPath, version: int | Literal["best"] | None = None, *, client: int | None = None) -> Path:
@@ -244,11 +251,14 @@ class Run:
             trained = stored.load_model(parse_model_choice(version, "version"))
         return trained if client is None else add_local_layers(trained, stored, client)
 
-    def _restore_state(self, trained: TrainedModel) -> dict[str, Tensor]:
-        task, model = self._build_model(trained)
+    def _restore_state(self, trained: TrainedModel) -> tuple[dict[str, Tensor], list[str]]:
+        """The model under the names of the user's module, and those of its local layers if it has no trained ones."""
+        built, model = self._build_model(trained)
         from workloads.task import as_task
 
-        return as_task(task).restore_state(model)
+        task = as_task(built)
+        untrained = task.personal(model) if trained.lacks_local_layers else ()
+        return task.restore_state(model), [name.removeprefix(OWN_PREFIX) for name in untrained]
 
     def _find_defining_checkpoint(self, stored: StoredRun) -> Checkpoint | None:
         """The newest checkpoint, if the classes or the code of its model can differ from those of the run's options."""
@@ -288,7 +298,7 @@ class Run:
 
 def restore_global_state(run: Run) -> dict[str, Tensor]:
     """The newest global model under the names of the user's module. Errors are those of `Run.load_into`."""
-    return run._restore_state(run._load_model(None))
+    return run._restore_state(run._load_model(None))[0]
 
 
 @contextmanager

@@ -505,6 +505,10 @@ def _on_replacement_checked(snapshot: Snapshot, event: monitor_pb2.ReplacementCh
     (snapshot.deployment if event.earlier_run else snapshot.replacement).CopyFrom(event)
 
 
+def _on_predictions_counted(snapshot: Snapshot, event: monitor_pb2.PredictionsCounted) -> None:
+    snapshot.predictions.CopyFrom(event)
+
+
 def _on_samples_published(snapshot: Snapshot, event: monitor_pb2.SamplesPublished) -> None:
     snapshot.samples.CopyFrom(event)
 

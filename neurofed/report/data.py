@@ -28,10 +28,11 @@ from neurofed.report.cost_remark import describe_cost
 from neurofed.report.cost_rules import list_cost_rules
 from neurofed.report.gain import summarize_bursts, summarize_gain
 from neurofed.report.links import find_awaited, read_phases, summarize_links
+from neurofed.report.operation_energy import summarize_operation_energy
 from neurofed.report.own_data import count_trained_examples, summarize_private_data, summarize_standing_run
 from neurofed.report.privacy import summarize_guarantee
 from neurofed.report.quality import assess_model, compute_interval, find_warnings
-from neurofed.report.step import summarize_operation_energy, summarize_step
+from neurofed.report.step import summarize_step
 from neurofed.report.summary import summarize_run
 from neurofed.scoring.best import MAIN_SCORES, PSNR
 from neurofed.v1.control_pb2 import RunSpec
@@ -145,7 +146,7 @@ def report_data(snapshot: Snapshot) -> JsonObject:
         },
         "links": summarize_links(snapshot),
         "step": step,
-        "operation_energy": summarize_operation_energy(step),
+        "operation_energy": summarize_operation_energy(snapshot),
         "fleet": [
             {
                 "name": w.name,

@@ -237,15 +237,14 @@ def _split_energy(by_engine: Mapping[str, Mapping[str, float]]) -> dict[str, dic
 
 
 def _build_example_energy_section(report: JsonObject) -> _TableSection | None:
-    figures, step = report["operation_energy"], report["step"]
-    if not (figures and step):
+    if not (figures := report["operation_energy"]):
         return None
-    layers = "The layers of a training step"
+    counted = f"The model of round {figures['round']} in evaluation mode, on {figures['examples']} test examples"
     if report["final"]["backbone_j"]:
-        layers += ", without the frozen backbone"
+        counted += ", without the frozen backbone"
     notes = " ".join(f"{note[0].upper()}{note[1:]}." for note in explain_operation_energy(figures))
-    about = f"{layers}, with the densities of round {step['round']}. {notes}"
-    table = build_operation_energy_table(figures, step["chip"] or "the workers' chip", "modelled")
+    about = f"{counted}. {notes}"
+    table = build_operation_energy_table(figures, figures["chip"] or "the workers' chip", "counted")
     return _TableSection(about, table)
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 from neurofed import units
 from neurofed.report.layer_costs import align_columns
 from neurofed.report.parts import Table
+from neurofed.v1.monitor_pb2 import Snapshot
 
 _CHIP_DIFFERENCE: Final = (
     "the chip's figure differs because it includes neurons, buffers and DRAM, at the chip's own prices, while papers "
@@ -15,6 +16,17 @@ _CHIP_DIFFERENCE: Final = (
 )
 _NAMES_SHOWN: Final = 8
 _TITLES: Final = ("forward pass of one example", "additions", "multiply-adds", "energy")
+
+
+def summarize_operation_energy(snapshot: Snapshot) -> dict[str, Any] | None:
+    """`operation_energy` of a report: the fields of `PredictionsCounted`. None if the run has counted none."""
+    if not snapshot.HasField("predictions"):
+        return None
+    counted, figures = snapshot.predictions, dict[str, Any]()
+    for field in counted.DESCRIPTOR.fields:
+        value = None if field.has_presence and not counted.HasField(field.name) else getattr(counted, field.name)
+        figures[field.name] = list(value or ()) if field.name.endswith("_layers") else value
+    return figures
 
 
 def format_operation_energy(figures: Mapping[str, Any], chip: str) -> list[str]:
@@ -29,12 +41,12 @@ def build_operation_energy_table(figures: Mapping[str, Any], chip: str, provenan
 
 
 def explain_operation_energy(figures: Mapping[str, Any]) -> list[str]:
-    """The sentences below the table. Reports of versions up to 0.8 have no names of layers."""
+    """The sentences below the table."""
     from neuro_engine.cost.operation_energy import ADDITION_PJ, MULTIPLY_ADD_PJ
 
     notes = [f"papers price an addition and a multiply-add at {ADDITION_PJ} pJ and {MULTIPLY_ADD_PJ} pJ"]
-    on_values, unknown = figures.get("rate_multiplying_layers", ()), figures.get("uninspected_layers", ())
-    on_counts = [name for name in figures.get("multiplying_layers", ()) if name not in (*on_values, *unknown)]
+    on_values, unknown = figures["rate_multiplying_layers"], figures["uninspected_layers"]
+    on_counts = [name for name in figures["multiplying_layers"] if name not in (*on_values, *unknown)]
     if on_values:
         notes.append(f"layers that multiply in both conventions, because inputs are values: {_join(on_values)}")
     if on_counts:

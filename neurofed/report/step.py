@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from contextlib import suppress
-from dataclasses import asdict
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -56,7 +54,7 @@ def summarize_step(snapshot: Snapshot) -> dict[str, Any] | None:
     counts = metrics.parts(view.train_metrics, metrics.STEP)
     return {
         "round": view.round,
-        "chip": snapshot.spec.chip or _find_shipped_chip(snapshot),
+        "chip": find_chip_name(snapshot),
         "cost_rule": CostRule.from_version(find_version(snapshot, view.round)).value,
         "counts": {name: value for name, value in sorted(counts.items()) if math.isfinite(value)},
         "core_busy": _list_core_loads(view),
@@ -74,23 +72,6 @@ def read_step(step: Mapping[str, Any], run_id: str) -> MeasuredStep:
     from neuro_engine.studies.measured_step import MeasuredStep
 
     return MeasuredStep.read(step["counts"], run_id, f"measured: round {step['round']} of the run {run_id}")
-
-
-def summarize_operation_energy(step: Mapping[str, Any] | None) -> dict[str, Any] | None:
-    """`operation_energy` of a report: the fields of an `OperationEnergy`. None without valid counts of a step."""
-    if not (step and step["counts"]):
-        return None
-    from neuro_engine.cost.operation_energy import compute_operation_energy
-    from neuro_engine.meter.tally import Tally
-
-    chip = None
-    with suppress(ValueError):  # the workers have a chip's file of their own, or the run's file is gone
-        chip = _load_chip(step)
-    try:
-        figures = compute_operation_energy(Tally(read_step(step, "run").model_trace()), chip)
-    except (ValueError, ArithmeticError):
-        return None
-    return {name: list(value) if isinstance(value, tuple) else value for name, value in asdict(figures).items()}
 
 
 def _load_chip(step: Mapping[str, Any]) -> Chip:
@@ -157,9 +138,9 @@ def _list_core_loads(view: RoundView) -> list[float]:
     return []
 
 
-def _find_shipped_chip(snapshot: Snapshot) -> str:
-    """The chip of the first worker that has one of the package. Any other name from a worker could be a path."""
+def find_chip_name(snapshot: Snapshot) -> str:
+    """The run's chip, or that of the first worker with a shipped one. Any other name from a worker could be a path."""
     from neuro_engine.chip import available
 
     names = (worker.chip for worker in sorted(snapshot.workers, key=lambda worker: worker.name))
-    return next((name for name in names if name in available()), "")
+    return snapshot.spec.chip or next((name for name in names if name in available()), "")

@@ -502,6 +502,7 @@ class Event(_message.Message):
     RUN_UPGRADED_FIELD_NUMBER: _builtins.int
     EXAMPLES_CHANGED_FIELD_NUMBER: _builtins.int
     REPLACEMENT_CHECKED_FIELD_NUMBER: _builtins.int
+    PREDICTIONS_COUNTED_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
     time_unix_s: _builtins.float
@@ -678,6 +679,10 @@ class Event(_message.Message):
     def replacement_checked(self) -> Global___ReplacementChecked:
         """replacement_checked says whether a model may replace an earlier, trained one."""
 
+    @_builtins.property
+    def predictions_counted(self) -> Global___PredictionsCounted:
+        """predictions_counted gives the energy of a prediction of the run's model."""
+
     def __init__(
         self,
         *,
@@ -726,12 +731,13 @@ class Event(_message.Message):
         run_upgraded: Global___RunUpgraded | None = ...,
         examples_changed: Global___ExamplesChanged | None = ...,
         replacement_checked: Global___ReplacementChecked | None = ...,
+        predictions_counted: Global___PredictionsCounted | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "predictions_counted", b"predictions_counted", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "predictions_counted", b"predictions_counted", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "workers_refused", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded", "examples_changed", "replacement_checked"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "workers_refused", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded", "examples_changed", "replacement_checked", "predictions_counted"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -2526,6 +2532,107 @@ class WorkerDrained(_message.Message):
 Global___WorkerDrained: _TypeAlias = WorkerDrained  # noqa: Y015
 
 @_typing.final
+class PredictionsCounted(_message.Message):
+    """PredictionsCounted is the mean forward pass of a model in evaluation mode, on the aggregator's test examples. The
+    fields from additions on are those of neuro_engine.cost.operation_energy.OperationEnergy.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROUND_FIELD_NUMBER: _builtins.int
+    EXAMPLES_FIELD_NUMBER: _builtins.int
+    CHIP_FIELD_NUMBER: _builtins.int
+    ADDITIONS_FIELD_NUMBER: _builtins.int
+    MULTIPLY_ADDS_FIELD_NUMBER: _builtins.int
+    ENERGY_J_FIELD_NUMBER: _builtins.int
+    DENSE_MULTIPLY_ADDS_FIELD_NUMBER: _builtins.int
+    DENSE_ENERGY_J_FIELD_NUMBER: _builtins.int
+    CHIP_ENERGY_J_FIELD_NUMBER: _builtins.int
+    RATE_ADDITIONS_FIELD_NUMBER: _builtins.int
+    RATE_MULTIPLY_ADDS_FIELD_NUMBER: _builtins.int
+    RATE_ENERGY_J_FIELD_NUMBER: _builtins.int
+    MULTIPLYING_LAYERS_FIELD_NUMBER: _builtins.int
+    RATE_MULTIPLYING_LAYERS_FIELD_NUMBER: _builtins.int
+    UNINSPECTED_LAYERS_FIELD_NUMBER: _builtins.int
+    round: _builtins.int
+    """round is the round of the model."""
+    examples: _builtins.int
+    """examples is the number of examples."""
+    chip: _builtins.str
+    """chip is the chip of chip_energy_j; empty if the workers have a file of their own."""
+    additions: _builtins.float
+    """additions are the operations on single spikes."""
+    multiply_adds: _builtins.float
+    """multiply_adds are the operations on any other input."""
+    energy_j: _builtins.float
+    """energy_j is both at the prices of papers."""
+    dense_multiply_adds: _builtins.float
+    """dense_multiply_adds are the operations of one time step, if nothing is skipped."""
+    dense_energy_j: _builtins.float
+    """dense_energy_j is these at the price of papers."""
+    chip_energy_j: _builtins.float
+    """chip_energy_j is the energy on the chip, if the aggregator has its description."""
+    rate_additions: _builtins.float
+    """rate_additions are the operations on all numbers of spikes."""
+    rate_multiply_adds: _builtins.float
+    """rate_multiply_adds are the operations on other values."""
+    rate_energy_j: _builtins.float
+    """rate_energy_j is these two at the prices of papers."""
+    @_builtins.property
+    def multiplying_layers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """multiplying_layers are the layers that have multiply_adds."""
+
+    @_builtins.property
+    def rate_multiplying_layers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """rate_multiplying_layers are those that have rate_multiply_adds."""
+
+    @_builtins.property
+    def uninspected_layers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """uninspected_layers are those of which that is not known."""
+
+    def __init__(
+        self,
+        *,
+        round: _builtins.int = ...,
+        examples: _builtins.int = ...,
+        chip: _builtins.str = ...,
+        additions: _builtins.float = ...,
+        multiply_adds: _builtins.float = ...,
+        energy_j: _builtins.float = ...,
+        dense_multiply_adds: _builtins.float = ...,
+        dense_energy_j: _builtins.float = ...,
+        chip_energy_j: _builtins.float | None = ...,
+        rate_additions: _builtins.float | None = ...,
+        rate_multiply_adds: _builtins.float | None = ...,
+        rate_energy_j: _builtins.float | None = ...,
+        multiplying_layers: _abc.Iterable[_builtins.str] | None = ...,
+        rate_multiplying_layers: _abc.Iterable[_builtins.str] | None = ...,
+        uninspected_layers: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_chip_energy_j", b"_chip_energy_j", "_rate_additions", b"_rate_additions", "_rate_energy_j", b"_rate_energy_j", "_rate_multiply_adds", b"_rate_multiply_adds", "chip_energy_j", b"chip_energy_j", "rate_additions", b"rate_additions", "rate_energy_j", b"rate_energy_j", "rate_multiply_adds", b"rate_multiply_adds"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_chip_energy_j", b"_chip_energy_j", "_rate_additions", b"_rate_additions", "_rate_energy_j", b"_rate_energy_j", "_rate_multiply_adds", b"_rate_multiply_adds", "additions", b"additions", "chip", b"chip", "chip_energy_j", b"chip_energy_j", "dense_energy_j", b"dense_energy_j", "dense_multiply_adds", b"dense_multiply_adds", "energy_j", b"energy_j", "examples", b"examples", "multiply_adds", b"multiply_adds", "multiplying_layers", b"multiplying_layers", "rate_additions", b"rate_additions", "rate_energy_j", b"rate_energy_j", "rate_multiply_adds", b"rate_multiply_adds", "rate_multiplying_layers", b"rate_multiplying_layers", "round", b"round", "uninspected_layers", b"uninspected_layers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__chip_energy_j: _TypeAlias = _typing.Literal["chip_energy_j"]  # noqa: Y015
+    _WhichOneofArgType__chip_energy_j: _TypeAlias = _typing.Literal["_chip_energy_j", b"_chip_energy_j"]  # noqa: Y015
+    _WhichOneofReturnType__rate_additions: _TypeAlias = _typing.Literal["rate_additions"]  # noqa: Y015
+    _WhichOneofArgType__rate_additions: _TypeAlias = _typing.Literal["_rate_additions", b"_rate_additions"]  # noqa: Y015
+    _WhichOneofReturnType__rate_energy_j: _TypeAlias = _typing.Literal["rate_energy_j"]  # noqa: Y015
+    _WhichOneofArgType__rate_energy_j: _TypeAlias = _typing.Literal["_rate_energy_j", b"_rate_energy_j"]  # noqa: Y015
+    _WhichOneofReturnType__rate_multiply_adds: _TypeAlias = _typing.Literal["rate_multiply_adds"]  # noqa: Y015
+    _WhichOneofArgType__rate_multiply_adds: _TypeAlias = _typing.Literal["_rate_multiply_adds", b"_rate_multiply_adds"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__chip_energy_j) -> _WhichOneofReturnType__chip_energy_j | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__rate_additions) -> _WhichOneofReturnType__rate_additions | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__rate_energy_j) -> _WhichOneofReturnType__rate_energy_j | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__rate_multiply_adds) -> _WhichOneofReturnType__rate_multiply_adds | None: ...
+
+Global___PredictionsCounted: _TypeAlias = PredictionsCounted  # noqa: Y015
+
+@_typing.final
 class SamplesPublished(_message.Message):
     """SamplesPublished shows outputs of the global model for some examples."""
 
@@ -2988,6 +3095,7 @@ class Snapshot(_message.Message):
     WORKERS_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
     SAMPLES_FIELD_NUMBER: _builtins.int
+    PREDICTIONS_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     UNTIL_EXAMPLES_FIELD_NUMBER: _builtins.int
     UNDONE_FIELD_NUMBER: _builtins.int
@@ -3119,6 +3227,10 @@ class Snapshot(_message.Message):
         """samples are the newest samples."""
 
     @_builtins.property
+    def predictions(self) -> Global___PredictionsCounted:
+        """predictions has the newest count of a model's predictions."""
+
+    @_builtins.property
     def data(self) -> Global___DataAgreed:
         """data describes the private data on which the workers train, if the run uses them."""
 
@@ -3248,6 +3360,7 @@ class Snapshot(_message.Message):
         workers: _abc.Iterable[Global___WorkerView] | None = ...,
         notes: _abc.Iterable[_builtins.str] | None = ...,
         samples: Global___SamplesPublished | None = ...,
+        predictions: Global___PredictionsCounted | None = ...,
         data: Global___DataAgreed | None = ...,
         until_examples: _builtins.int = ...,
         undone: _abc.Iterable[Global___RoundView] | None = ...,
@@ -3295,9 +3408,9 @@ class Snapshot(_message.Message):
         replacement: Global___ReplacementChecked | None = ...,
         deployment: Global___ReplacementChecked | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "predictions", b"predictions", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "predictions", b"predictions", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

@@ -34,6 +34,7 @@ from server.planning import (
     PlanInputs,
     needs_held_out,
 )
+from server.prediction_cost import PredictionCost
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint
 from server.rounds.loop import RoundLoop
 from server.rounds.scoring import Scorer
@@ -127,6 +128,7 @@ def create_loop(prepared: PreparedRun, federation: Federation, plan: RunPlan, or
         read_snapshot=services.read_snapshot,
         find_rival=services.find_rival,
     )
+    stages.append(PredictionCost(context, prepared.task, network, services.read_snapshot))
     stages.append(deployment)
     save = partial(_save_checkpoint, run=run, services=services)
     return RoundLoop(context, config, strategy, grid, save, stages, services.between_rounds, origin.state)

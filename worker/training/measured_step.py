@@ -5,17 +5,14 @@ from __future__ import annotations
 from torch import Tensor
 
 from neuro_engine.core_group import CoreGroup
-from neuro_engine.meter.engine_inputs import inspect_inputs
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.studies.measured_step import MeasuredStep
-from neuro_engine.surrogate_density import measure_surrogate_densities, run_without_effect
-from neuro_engine.trace import Engine, EngineCount, Trace
+from neuro_engine.surrogate_density import measure_surrogate_densities
+from neuro_engine.trace import Trace
 from neurofed import metrics
 
 _MEASURED_EXAMPLES = 8
 """Their membranes show the density of a surrogate gradient. Those of a whole batch can take longer than a step."""
-_INSPECTED_EXAMPLES = 4
-"""Integer layers are slow without their kernel, and a few examples show how many spikes a non-zero input has."""
 
 
 def is_described(round_number: int, rounds: int) -> bool:
@@ -33,16 +30,9 @@ def compute_step_metrics(trace: Trace, group: CoreGroup, inputs: object) -> dict
     """
     if not trace.geometry:
         return {}
-    densities, inspected = {}, None
+    densities = {}
     if isinstance(inputs, Tensor) and isinstance(group.network, SpikingNetwork):
         part = inputs[:, : min(group.micro_batch or _MEASURED_EXAMPLES, _MEASURED_EXAMPLES)]
-        with inspect_inputs(group.network) as inspected:
-            densities = measure_surrogate_densities(group.network, part)
-            if not inspected.layers and any(count.paper_ops is None for count in _list_multiplying(trace)):
-                run_without_effect(group.network, part[:, :_INSPECTED_EXAMPLES])
-    table = MeasuredStep.of_trace(trace, densities, inspected).table()
+        densities = measure_surrogate_densities(group.network, part)
+    table = MeasuredStep.of_trace(trace, densities).table()
     return {f"{metrics.STEP}/{name}": value for name, value in table.items()}
-
-
-def _list_multiplying(trace: Trace) -> list[EngineCount]:
-    return [count for _, engine, count in trace if engine is Engine.FP and count.multiplies]

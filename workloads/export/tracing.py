@@ -27,6 +27,7 @@ from workloads.prediction.export import (
     find_module_call,
 )
 from workloads.pretrained.network import WithBackbone
+from workloads.registry import SCRIPT_WORKLOAD
 
 _BATCH_AXIS = "N"
 _TRACED_BATCH_SIZE = 2
@@ -53,6 +54,17 @@ class Pipeline(nn.Module):
         outputs, unknown_scores = classify(self.network, inputs) if classify else (self.network(inputs), None)
         outputs = outputs.float().softmax(-1) if self._model.classes else outputs
         return (outputs,) if unknown_scores is None else (outputs, unknown_scores.float())
+
+
+class _Surrogate(nn.Module):
+    """A surrogate function of SpikingJelly under another class."""
+
+    def __init__(self, function: Any) -> None:
+        super().__init__()
+        self.function, self.spiking = function, getattr(function, "spiking", True)
+
+    def forward(self, x: Tensor) -> Any:
+        return self.function(x)
 
 
 def trace_graph(model: ExportedModel) -> Any:
@@ -99,7 +111,8 @@ def _compare(runtime: Any, content: bytes, inputs: dict[str, Any], expected: tup
 def _explain(model: ExportedModel, reason: str) -> ConfigError:
     reason = textwrap.shorten(reason.strip().partition("\n")[0], _MAX_REASON_CHARS)
     workload = model.metadata["workload"]
-    return ConfigError(f"a model of {workload!r} cannot be traced for ONNX ({reason}); export FILE.safetensors")
+    advice = "use run.load_into(module)" if workload == SCRIPT_WORKLOAD else "export FILE.safetensors"
+    return ConfigError(f"a model of {workload!r} cannot be traced for ONNX ({reason}); {advice}")
 
 
 @torch.no_grad()
@@ -131,6 +144,9 @@ def _prepare_layers(network: nn.Module) -> None:
     for layer in network.modules():
         if isinstance(layer, TokenLinear):
             layer.unpack_for_export()
+        if type(surrogate := getattr(layer, "surrogate_function", None)).__module__.startswith("spikingjelly."):
+            # With a surrogate that SpikingJelly does not know, its neurons use plain torch, not its own operators
+            layer.surrogate_function = _Surrogate(surrogate)
         if isinstance(layer, SpikingLayer) and type(layer.norm) is WeightNorm:
             layer.weight.copy_(layer.synapse_weights()[0])
             layer.norm, layer.gain = Norm(), None

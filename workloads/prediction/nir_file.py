@@ -14,6 +14,7 @@ from neuro_engine.layer_names import iter_children
 from neuro_engine.layers import EngineLayer
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.nir_io import DT, check_neurons, from_nir, to_nir
+from neuro_engine.uncounted import is_library_neuron
 from neurofed.errors import ConfigError
 from neurofed.plugins import import_extra
 from neurofed.storage.files import write_atomically
@@ -73,16 +74,22 @@ def _find_layers(network: SpikingNetwork) -> SpikingNetwork:
             f"NIR has no nodes for {', '.join(names)}: it takes a Sequential of NeuroFed's layers, or a module of "
             "snnTorch or SpikingJelly that was converted"
         )
+    if any(map(is_library_neuron, module.modules())):
+        raise ValueError(
+            f"{type(module).__name__} was not converted, and NIR takes only converted neurons: see the run's notes"
+        )
     return module if isinstance(module, SpikingNetwork) else SpikingNetwork(dict(iter_children(module)))
 
 
 @torch.no_grad()
 def _check_outputs(model: ExportedModel, graph: Any) -> None:
-    """Raise a ValueError unless the graph has the network's outputs, as the sum, mean or last of its time steps."""
+    """Raise a ValueError unless the graph has the network's outputs, as one of the readouts of its time steps."""
     inputs = model.input.encode(model.draw_examples(CHECKED_BATCH_SIZE))
     scores = from_nir(graph).eval()(inputs).float()
     expected = model.network(inputs).float()
-    candidates = (scores.sum(0), scores.mean(0), scores[-1]) if scores.dim() > expected.dim() else (scores,)
+    candidates = (
+        (scores.sum(0), scores.mean(0), scores[-1], scores.amax(0)) if scores.dim() > expected.dim() else (scores,)
+    )
     if all(differences := [describe_difference(expected, candidate) for candidate in candidates]):
         raise ValueError(f"the module computes more than its layers, such as a hook: {differences[0]}")
 

@@ -102,7 +102,8 @@ def define_workload(
 
     Before each batch, each layer's `reset`, `reset_mem`, `reset_state` or `reset_states` is called. Only parameters and
     the floating-point buffers that training writes are averaged. A run reports an accuracy only if the loss treats each
-    output as the score of one class. Two trial steps precede the run; in them, the `round` of a `context` is 0.
+    output as the score of one class. The scores read the time steps as the loss does: as their sum or mean, their
+    maximum, or the last one. Some trial steps precede the run; in them, the `round` of a `context` is 0.
 
     Args:
         model: a torch module, which is copied now; or a function that makes it, which is called with the run's seed.
@@ -126,7 +127,7 @@ def define_workload(
         module_steps: the time steps that a batch-first module computes for each example. Only the modelled cost uses
             it; the inputs stay as they are. With 0 it is `steps`, or else the meter guesses it, and a note says so.
         output: chooses the output from what the forward method returns. By default it is the first. If it chooses a
-            tuple, `loss` gets all of it.
+            tuple, `loss` gets all of it, and its first tensor has the scores.
         collate: makes a batch (inputs, targets) of a list of examples, as the `collate_fn` of a DataLoader does.
         step: `step(model, inputs, targets, optimizer)` trains on one batch, as the body of a torch loop does. It
             returns the loss, or a dictionary with `loss` and other numbers. An argument `context` gets `client`,
@@ -186,6 +187,7 @@ def define_workload(
         settings.setdefault("data", OWN)
     if step or train:
         settings.setdefault("precision", "fp32")
+    settings.setdefault("force_conversion", False)
     original = None
     if is_module(model):
         from neuro_engine.interop.module_copy import OriginalModule, copy_module

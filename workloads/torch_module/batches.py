@@ -94,6 +94,15 @@ class Collator:
         values = inputs.map(Tensor.contiguous).values
         return values[0] if isinstance(values, tuple) and len(values) == 1 else values
 
+    def undo_batch(self, inputs: Inputs) -> Any:
+        """The inverse of `take_batch`."""
+        if self.steps and isinstance(inputs, Tensor):
+            inputs = inputs[:, 0]
+        elif self.steps and isinstance(inputs, Arguments):
+            first = inputs.first
+            inputs = inputs.map(lambda x: x[:, 0] if x is first else x)
+        return self.restore(inputs)
+
     def _wrap(self, values: Any, examples: int) -> Inputs:
         if isinstance(values, Tensor):
             return values.float() if values.is_floating_point() or not self.whole_numbers[0] else values

@@ -7,11 +7,11 @@ from contextlib import contextmanager
 
 from torch import nn
 
+from neuro_engine.interop.side_effects import are_identical
 from neuro_engine.layer_names import format_tensor_name
 from neurofed.errors import ConfigError
 from workloads.base import Batch
 from workloads.torch_module.prepared import list_names
-from workloads.torch_module.trial import are_identical
 
 
 @contextmanager

@@ -32,8 +32,8 @@ class ExampleChecker:
         self._accepted = {(spec.shapes, spec.shapes)}
         """The shapes of the pairs of examples that the module has taken."""
 
-    def check(self, examples: Examples) -> None:
-        """Check all examples. Each is read only once in a process."""
+    def check(self, examples: Examples, *, trains: bool) -> None:
+        """Check all examples, which train or are only scored. Each is read only once in a process."""
         if not (facts := examples.survey()):
             return
         for one in facts:
@@ -46,6 +46,7 @@ class ExampleChecker:
             if shapes not in self._accepted:
                 self._try_module(examples, pair)
                 self._accepted.add(shapes)
+        self._prove_conversion(examples, facts, trains=trains)
 
     def _check_values(self, facts: ExampleFacts) -> None:
         if facts.has_infinity or (facts.has_nan and not math.isnan(self._spec.collator.padding)):
@@ -106,6 +107,22 @@ class ExampleChecker:
             by_tail = {tuple(shape[1:] for shape in one.shapes): index for index, one in enumerate(facts)}
             pairs += [(longest, index) for index in list(by_tail.values())[:2] if len(by_tail) > 1]
         return pairs
+
+    def _prove_conversion(self, examples: Examples, facts: Sequence[ExampleFacts], *, trains: bool) -> None:
+        """Compare a converted network with its module, on the shortest and the longest sequence."""
+        adapted = self._spec.adapted
+        if adapted.proof is None:
+            return
+        for choose in (min, max):
+            index = choose(range(len(facts)), key=lambda index: facts[index].shapes)
+            with preserve_random_state(0):
+                inputs = self._spec.collate(examples.read([index])).inputs
+            if difference := adapted.find_difference(inputs, trains=trains):
+                raise ExampleError(
+                    f"at another length than that of the conversion, {difference}: train with the setting "
+                    f"own_forward=True, or give each input the shape {_format(self._spec.shapes)}",
+                    f"{facts[index].name} has the shape {_format(facts[index].shapes)}",
+                )
 
     def _try_module(self, examples: Examples, pair: tuple[int, int]) -> None:
         spec = self._spec

@@ -6,21 +6,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from torch import Tensor, nn
-
-from neuro_engine.built_in import mark_workload_module
 from neuro_engine.interop.adapted_module import AdaptedModule
-from neuro_engine.interop.arguments import Arguments, Inputs
+from neuro_engine.interop.arguments import Inputs
 from neuro_engine.interop.input_kinds import InputKinds, get_input_kinds, set_input_kinds
 from neuro_engine.network import SpikingNetwork
+from neurofed.errors import DataError
 from workloads.base import Batch
 from workloads.data.pil_inputs import FindWhite
 from workloads.data.torch_datasets import Pair, split_example
 from workloads.torch_module.batches import Collator
 from workloads.torch_module.survey import Shape
-
-_ENCODED = "_is_network_input"
-"""An attribute of the tensors that an `ExampleSpec` has made. Their shape alone does not tell time from the batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,50 +61,36 @@ class ExampleSpec:
 
         Raises:
             ConfigError: if the inputs are no numbers, or do not fit into one batch.
+            DataError: as `encode_batch`.
         """
         if self.collator.function:
-            return self.collate([(example, None) for example in inputs]).inputs
-        return self.collate(
-            [split_example((x, 0), f"inputs[{n}]", self.find_white) for n, x in enumerate(inputs)]
-        ).inputs
+            examples: list[Pair] = [(example, None) for example in inputs]
+        else:
+            examples = [split_example((x, 0), f"inputs[{n}]", self.find_white) for n, x in enumerate(inputs)]
+        return self._require_proven(self.collate(examples).inputs)
 
     def encode_batch(self, batch: Any) -> Any:
-        """The network's input for the inputs of a batch, as a DataLoader gives them. Only torch computes it."""
-        return self._arrange(self.collator.take_batch(batch))
+        """The network's input for the inputs of a batch, as a DataLoader gives them. Only torch computes it.
+
+        Raises:
+            DataError: if a converted network would answer otherwise than its module at this length.
+        """
+        return self._require_proven(self.adapted.arrange(self.collator.take_batch(batch)))
+
+    def decode_batch(self, inputs: Inputs) -> Any:
+        """Undo `encode_batch`."""
+        return self.collator.undo_batch(self.adapted.restore_batch(inputs))
 
     def collate(self, examples: Sequence[Pair]) -> Batch:
         """A batch for the network, of examples that a `TorchDataset` has read."""
         inputs, targets = self.collator(examples)
-        return Batch(self._arrange(inputs), targets)
+        return Batch(self.adapted.arrange(inputs), targets)
 
-    def _arrange(self, inputs: Inputs) -> Any:
-        arranged = self.adapted.arrange(inputs)
-        if isinstance(arranged, Tensor):
-            setattr(arranged, _ENCODED, True)
-        return arranged
-
-
-@mark_workload_module
-class BatchNetwork(nn.Module):
-    """A trained network that takes the user's batches, and returns the scores (B, outputs).
-
-    Attributes:
-        network: takes what `ExampleSpec.encode` returns.
-    """
-
-    def __init__(self, network: nn.Module, spec: ExampleSpec) -> None:
-        super().__init__()
-        self.network = network
-        self._spec = spec
-
-    def forward(self, *inputs: Any, **named: Any) -> Tensor:
-        """Score a batch as a DataLoader gives it, an array or list of examples, or the inputs of a task's batch."""
-        batch = named or (inputs[0] if len(inputs) == 1 else inputs)
-        if isinstance(batch, Arguments) or hasattr(batch, _ENCODED):
-            encoded = batch
-        elif isinstance(batch, Tensor | tuple | dict):
-            encoded = self._spec.encode_batch(batch)
-        else:
-            encoded = self._spec.encode(batch)
-        scores: Tensor = self.network(encoded)
-        return scores
+    def _require_proven(self, inputs: Inputs) -> Any:
+        if difference := self.adapted.find_difference(inputs):
+            shape = tuple(self.decode_batch(inputs).shape[1:])
+            raise DataError(
+                f"for an example of the shape {shape}, {difference}: pass the shape {self.shapes[0]}, or call the "
+                "module itself after run.load_into(module)"
+            )
+        return inputs

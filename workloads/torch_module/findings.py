@@ -13,7 +13,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.interop.adapted_module import AdaptedModule
+from neuro_engine.interop.adapted_module import AdaptedModule, ScoreNetwork, TimeReadout
 from neuro_engine.interop.arguments import to_arguments
 from neuro_engine.interop.input_kinds import InputKinds, get_input_kinds
 from neuro_engine.interop.module_copy import preserve_hook_lists
@@ -27,6 +27,7 @@ from workloads.torch_module.definition import ModuleDefinition
 from workloads.torch_module.example_spec import ExampleSpec
 from workloads.torch_module.module_optimizer import create_module_optimizer
 from workloads.torch_module.prepared import PreparedModule, prepare_module
+from workloads.torch_module.readout import find_readout
 from workloads.torch_module.scoring import loss_ranks_classes
 from workloads.torch_module.settings import CLASSES, ModuleSettings, is_module, list_model_settings
 from workloads.torch_module.survey import ExampleFacts, SurveyedDataset
@@ -131,7 +132,25 @@ class Findings:
             f"model: expected an output for each of the {len(self.listed_classes)} classes, got {outputs}; a "
             f"function that makes the model gets their number as its argument `{CLASSES}`",
         )
-        return prepared
+        return self._fit_readout(prepared)
+
+    def _fit_readout(self, prepared: PreparedModule) -> PreparedModule:
+        """Let the scores read the time steps as the user's loss does. The default loss takes the scores themselves."""
+        network = prepared.adapted.network
+        if not isinstance(network, ScoreNetwork) or network.time_axis is None:
+            return prepared
+        if not (self.workload.loss or self.workload.own_loop):
+            return prepared
+        readout = self.find_readout(prepared)
+        if readout in ("last", "max"):
+            network.readout = readout
+        return replace(prepared, has_readout=readout is not None)
+
+    def find_readout(self, prepared: PreparedModule) -> TimeReadout | None:
+        """How the user's loss reads the time steps of the sample of `prepared`. None if that is no known way."""
+        batch = prepared.draw_batch(prepared.adapted.call.fixed_batch or max(2, self.pass_size))
+        create = partial(create_module_optimizer, prepared, self.settings, round_number=1)
+        return find_readout(prepared, batch, create, has_classes=self.has_class_targets)
 
     @property
     def trial(self) -> TrialResult:
@@ -182,7 +201,7 @@ class Findings:
     @property
     def classifies(self) -> bool:
         """Whether the run reports an accuracy."""
-        return self.ranks_classes is not False
+        return self.ranks_classes is not False and self.prepared.has_readout
 
     def count_classes(self) -> int:
         """The number of named classes, or else of those that the targets show."""

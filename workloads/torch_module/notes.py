@@ -10,6 +10,12 @@ from workloads.torch_module.findings import Findings, count_labels
 from workloads.torch_module.prepared import list_names
 
 _LAYOUT_WORDS = {"time-first": "(T, B, ...)", "batch-first": "(B, ...)", "step": "one time step in each call"}
+_READOUT_WORDS = {
+    "sum": "the spike counts",
+    "mean": "the mean over time",
+    "last": "the last time step",
+    "max": "the maximum over time",
+}
 
 
 def list_module_notes(found: Findings) -> list[str]:
@@ -41,9 +47,12 @@ def _describe_scores(found: Findings) -> Iterator[str]:
         return
     takes = _LAYOUT_WORDS[found.adapted.layout]
     where = "" if found.adapted.layout == "step" else f", and returns its time steps on axis {network.time_axis}"
-    scores = "the spike counts" if network.counts_spikes else "the mean over time, because the output is no spikes"
-    use = "the accuracy takes" if found.workload.loss or found.workload.own_loop else "the loss is the cross-entropy of"
-    yield f"{name} takes {takes}{where}; {use} {scores}"
+    scores = _READOUT_WORDS[network.readout]
+    if found.workload.loss or found.workload.own_loop:
+        yield f"{name} takes {takes}{where}; the accuracy takes {scores}, which agrees with your loss"
+    else:
+        cause = ", because the output is no spikes" if network.readout == "mean" else ""
+        yield f"{name} takes {takes}{where}; the loss is the cross-entropy of {scores}{cause}"
 
 
 def _describe_unused_outputs(found: Findings) -> Iterator[str]:

@@ -63,6 +63,7 @@ class PreparedModule:
         collator: makes the batches that the module takes.
         sample: some test examples.
         notes: how the network differs from the module as the user gave it.
+        has_readout: False if the network's scores may read the time steps otherwise than the user's loss does.
     """
 
     workload: ModuleDefinition
@@ -70,11 +71,26 @@ class PreparedModule:
     collator: Collator
     sample: Sequence[Pair]
     notes: tuple[str, ...] = ()
+    has_readout: bool = True
 
     @property
     def name(self) -> str:
         """The module's class."""
         return type(self.adapted.call.module).__name__
+
+    def require_readout(self) -> None:
+        """Raise `ConfigError` if the network's scores would be a guess."""
+        if self.has_readout:
+            return
+        advice = "choose the scores with output=, as in output=lambda out: out[-1]"
+        if self.adapted.layout == "step":
+            advice = "let the forward method loop over time and return the scores, because output= gets single steps"
+        elif not self.workload.own_loop:
+            advice += ". If the loss needs all steps, return them after the scores: output=lambda out: (out[-1], out)"
+        raise ConfigError(
+            f"{self.workload.own_loop or 'loss'}= does not read the time steps of {self.name} as their sum, mean, "
+            f"maximum or last one, so its scores are not known: {advice}"
+        )
 
     def collate(self, examples: Sequence[Pair]) -> Batch:
         """A batch for the network."""
@@ -160,6 +176,7 @@ def prepare_module(
             original=original,
             keep_forward=keep_forward,
             check_training=workload.check_training,
+            force_conversion=settings.force_conversion,
             steps=workload.module_steps or settings.steps,
         )
         notes = (*_describe_changes(module, adapted), *_describe_module_steps(workload, adapted))

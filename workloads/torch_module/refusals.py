@@ -41,6 +41,12 @@ def refuse_features_as_scores(found: Findings) -> None:
         )
 
 
+def check_readout(found: Findings) -> None:
+    """Refuse a classifier whose accuracy would be a guess, unless the user's `metrics` scores it."""
+    if found.ranks_classes is not False and found.workload.metrics is None:
+        found.prepared.require_readout()
+
+
 def check_smallest_batch(found: Findings, size: int, advice: str) -> None:
     """Refuse batches of one example, if the module cannot train on them."""
     require(

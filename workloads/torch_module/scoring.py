@@ -36,7 +36,7 @@ def loss_ranks_classes(prepared: PreparedModule, size: int) -> bool | None:
     with preserve_hook_lists(network):
         like = network(batch.inputs)
     like = network.last_output if isinstance(network, ScoreNetwork) else like
-    low, high = (0.0, 1.0) if getattr(network, "counts_spikes", False) else (0.1, 0.9)
+    low, high = (0.0, 1.0) if isinstance(network, ScoreNetwork) and network.readout == "sum" else (0.1, 0.9)
     class_axis = 1 if isinstance(network, ScoreNetwork) and network.time_axis == 2 else -1
 
     def try_output(target: int, output: int) -> float:

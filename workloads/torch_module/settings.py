@@ -41,6 +41,9 @@ class ModuleSettings(ClassificationSettings):
     different classes."""
     own_forward: bool = False
     """Whether the module trains with its own forward method, although it could be converted to the faster kernels."""
+    force_conversion: bool = True
+    """Whether a module is converted although its calls count or draw random numbers, which is then lost. The preset
+    has False. The default describes the stored models of versions up to 0.10."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any
 
 import numpy as np
 import torch
@@ -37,7 +37,7 @@ from workloads.torch_module.constants import guard_batches, guard_constants
 from workloads.torch_module.definition import ModuleDefinition
 from workloads.torch_module.example_checks import ExampleChecker, describe_other_scale
 from workloads.torch_module.example_input import describe_example_input
-from workloads.torch_module.example_spec import BatchNetwork, ExampleSpec
+from workloads.torch_module.example_spec import ExampleSpec
 from workloads.torch_module.findings import SAMPLE_EXAMPLES, Findings
 from workloads.torch_module.last_layer import find_head
 from workloads.torch_module.local_layers import find_local_names
@@ -51,6 +51,7 @@ from workloads.torch_module.refusals import (
     check_class_lists,
     check_one_input,
     check_one_shape,
+    check_readout,
     check_smallest_batch,
     refuse_features_as_scores,
 )
@@ -64,7 +65,6 @@ from workloads.training.last_sums import Progress, create_last_sums
 from workloads.training.personal import personal_names
 from workloads.training.random_state import preserve_random_state, seed_globally
 
-M = TypeVar("M", bound=nn.Module)
 _GLOBAL_STREAM = 103
 
 
@@ -84,6 +84,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def check(self, partitions: int, *, replays: bool = False) -> None:
         """Try the data of each worker, the model and the user's functions, so that mistakes show before a run."""
+        self._check_readout()
         check_class_lists(self.findings)
         self._check_shared_data()
         parts = self.partition_indices(partitions) if self.data.partitioned else []
@@ -101,6 +102,11 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if sums := self.sums():
             sums.list_sizes(self.adapted.network)  # refuses too wide a layer
 
+    def _check_readout(self) -> None:
+        if not self.prepared.has_readout:
+            _ = self.findings.trial  # an error of the user's functions comes first
+            check_readout(self.findings)
+
     def check_replay(self) -> None:
         """See `workloads.rules.ChecksReplay`. The memory holds single inputs of one shape."""
         check_one_input(self.findings, self.collate(self.findings.sample[:2]), "replay")
@@ -115,7 +121,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def _check_examples(self) -> None:
         for examples in (self.data.train, self.data.test):
             if isinstance(examples, Examples):
-                self._checker.check(examples)
+                self._checker.check(examples, trains=examples is self.data.train)
 
     @cached_property
     def _checker(self) -> ExampleChecker:
@@ -277,7 +283,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         return list(self.findings.trial.constant_names)
 
     def restore_state(self, model: nn.Module) -> dict[str, Tensor]:
-        return self.adapted.restore_state(_unwrap(model).state_dict())
+        return self.adapted.restore_state(model.state_dict())
 
     # Training and evaluation
 
@@ -378,7 +384,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         """Accuracy, loss and the user's metrics, as far as they exist. Also by client, if each has a test set."""
         if next(self.test_batches(), None) is None:
             return {}
-        model, data, test = _unwrap(model), self.workload.data, self.data.test
+        data, test = self.workload.data, self.data.test
         test_sets = [(len(test), self.test_batches)]
         if data.has_client_tests and self.data.partitioned and self._test_indices is None:
             parts = [self._keep_unseen(part.tolist()) for part in data.test.list_parts()]
@@ -418,6 +424,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def tensor_input(self) -> TensorInput | None:
         """See `workloads.prediction.TakesTensors`."""
+        self.prepared.require_readout()
         require(
             torch.is_tensor(self.collate(self.findings.sample[:1]).inputs),
             "an exported model takes one tensor, but this module takes several inputs: call run.load_into(module), and "
@@ -427,8 +434,3 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def _describe_input(self) -> TensorInput | None:
         return describe_example_input(self.example_spec, self.findings.sample, self.settings.steps)
-
-
-def _unwrap(model: M) -> M:
-    """The network in what `Run.model` returns."""
-    return cast("M", model.network) if isinstance(model, BatchNetwork) else model

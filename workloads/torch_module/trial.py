@@ -13,14 +13,13 @@ import torch
 from torch import Tensor, nn
 from torch.optim import Optimizer
 
-from neuro_engine.built_in import is_engine_module
 from neuro_engine.interop.adapted_module import OwnForwardNetwork
 from neuro_engine.interop.module_copy import find_reached_parameters, preserve_hook_lists
+from neuro_engine.interop.side_effects import are_identical, list_changes, read_memory
 from neuro_engine.layer_names import format_tensor_name
 from neuro_engine.meter.other_modules import watch_other_modules
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.trace import Trace
-from neuro_engine.uncounted import is_library_neuron
 from neurofed.errors import ConfigError, NeuroFedError
 from neurofed.transport.tensors import is_statistic
 from workloads.base import Batch
@@ -74,7 +73,7 @@ def run_trial(
     if is_private(optimizer):
         notes.append(PRIVATE_OPTIMIZER_NOTE)
     watch = _WriteWatch(network)
-    own_round = _create_own_round(prepared, network, batch, optimizer) if prepared.workload.own_loop else None
+    own_round = create_own_round(prepared, network, batch, optimizer) if prepared.workload.own_loop else None
     try:
         with _notice_other_modules(prepared, network, notes):
             _train(prepared, network, batch, optimizer, own_round)
@@ -117,7 +116,7 @@ def _notice_other_modules(prepared: PreparedModule, network: SpikingNetwork, not
         notes.append(f"the modelled cost leaves out {list_names(missing)}")
 
 
-class _TrialHost:
+class TrialHost:
     """A `RoundHost` that counts nothing."""
 
     client = 0
@@ -130,9 +129,9 @@ class _TrialHost:
         pass
 
 
-def _create_own_round(
-    prepared: PreparedModule, network: SpikingNetwork, batch: Batch, optimizer: Optimizer
-) -> OwnRound:
+def create_own_round(prepared: PreparedModule, network: SpikingNetwork, batch: Batch, optimizer: Optimizer) -> OwnRound:
+    """A round of the user's loop that repeats one batch. Call it with a `TrialHost`."""
+
     def count_labels() -> Tensor:
         labels = [read_label(target) for target in batch.targets.numpy()]
         return prepared.count_labels(np.array(labels * _STEPS))
@@ -144,7 +143,7 @@ def _train(
     prepared: PreparedModule, network: SpikingNetwork, batch: Batch, optimizer: Optimizer, own_round: OwnRound | None
 ) -> None:
     if own_round:
-        own_round(_TrialHost())
+        own_round(TrialHost())
         return
     for _ in range(_STEPS):
         _do_step(prepared, network, batch, optimizer)
@@ -242,7 +241,7 @@ class _WriteWatch:
         self._module = network.call.module if isinstance(network, OwnForwardNetwork) else network
         self._shapes = {name: x.shape for name, x in network.state_dict().items()}
         self._tensors = {name: (x, x._version, x.detach().clone()) for name, x in self._list_untrained().items()}
-        self._counters = self._read_counters()
+        self._counters = {name: x for name, x in read_memory(self._module).items() if isinstance(x, int)}
         self._norms = {
             path
             for path, part in self._module.named_modules(remove_duplicate=False)
@@ -254,18 +253,12 @@ class _WriteWatch:
         frozen = {name: x for name, x in parameters if not x.requires_grad}
         return {**frozen, **dict(self._module.named_buffers(remove_duplicate=False))}
 
-    def _read_counters(self) -> dict[tuple[str, str], int]:
-        parts = [(path, part) for path, part in self._module.named_modules() if _is_users(part)]
-        numbers = {(path, key): x for path, part in parts for key, x in vars(part).items() if isinstance(x, int)}
-        return {(path, key): x for (path, key), x in numbers.items() if key != "training"}  # each round sets the mode
-
     def _is_written(self, name: str, tensor: Tensor) -> bool:
         before, version, values = self._tensors.get(name, (None, 0, tensor))
         return tensor is not before or tensor._version != version or not are_identical(tensor, values)
 
-    def _list_changed_counters(self) -> list[tuple[str, str]]:
-        after = self._read_counters()
-        return [key for key, value in self._counters.items() if after.get(key) != value]
+    def _list_changed_counters(self) -> list[str]:
+        return list_changes(self._counters, read_memory(self._module))
 
     def list_constants(self) -> tuple[str, ...]:
         """The names in the network's `state_dict`.
@@ -274,7 +267,7 @@ class _WriteWatch:
         """
         untrained = self._list_untrained()
         written = {name for name, x in untrained.items() if self._is_written(name, x)}
-        counting = self._norms | {path for path, _ in self._list_changed_counters()}
+        counting = self._norms | {name.rpartition(".")[0] for name in self._list_changed_counters()}
         counting |= {name.rpartition(".")[0] for name in written if not untrained[name].dim()}
         constants = {
             id(x)
@@ -292,7 +285,7 @@ class _WriteWatch:
             if not x.is_floating_point() and name in self._tensors and not are_identical(x, self._tensors[name][2])
             if not self._is_unused_count(name)
         ]
-        return [*buffers, *(f"{path}.{key}".lstrip(".") for path, key in self._list_changed_counters())]
+        return [*buffers, *self._list_changed_counters()]
 
     def _is_unused_count(self, name: str) -> bool:
         """A batch norm with a momentum counts its batches, but does not need the number."""
@@ -310,13 +303,3 @@ class _WriteWatch:
         for name, x in self._module.named_parameters():
             if x.dtype != torch.float32 and x.requires_grad:
                 raise ConfigError(f"model: expected parameters of real numbers, but {name} is {x.dtype}")
-
-
-def _is_users(module: nn.Module) -> bool:
-    libraries = ("torch.", "snntorch.", "spikingjelly.", "norse.", "sinabs.")
-    return not (is_engine_module(module) or type(module).__module__.startswith(libraries) or is_library_neuron(module))
-
-
-def are_identical(a: Tensor, b: Tensor) -> bool:
-    """Whether two tensors have the same shape and values. NaN equals NaN."""
-    return a.shape == b.shape and (torch.equal(a, b) or bool(((a == b) | (a.isnan() & b.isnan())).all()))

@@ -81,6 +81,7 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "frozen_file_pinned": lambda e: f"{e.setting} is {e.value}, {units.data(e.size_bytes)}",
     "frozen_file_sent": lambda e: f"{e.worker} has {units.data(e.offset)} of {units.data(e.size_bytes)} frozen weights",
     "run_noted": lambda e: str(e.text),
+    "predictions_counted": lambda e: f"round {e.round}: {e.examples} predictions counted",
     "samples_published": lambda e: f"round {e.round}: {len(e.samples)} samples published",
     "worker_quarantined": lambda e: _append_reason(f"{e.name} in quarantine", e.reason),
     "round_aggregated": lambda e: f"round {e.round} aggregated from {e.updates} updates",

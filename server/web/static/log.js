@@ -34,6 +34,7 @@ const WORDS = {
   frozen_file_pinned: (e) => `${e.setting} is ${e.value}, ${bytes(Number(e.size_bytes ?? 0))}`,
   frozen_file_sent: (e) => `${e.worker} has ${bytes(Number(e.offset ?? 0))} of ${bytes(Number(e.size_bytes ?? 0))} frozen weights`,
   run_noted: (e) => e.text,
+  predictions_counted: (e) => `round ${e.round ?? 0}: ${e.examples ?? 0} predictions counted`,
   samples_published: (e) => `round ${e.round ?? 0}: ${e.samples?.length ?? 0} samples`,
   checkpoint_written: (e) => `round ${e.round} saved`,
   checkpoint_skipped: (e) => `${e.file} is damaged and was skipped${because(e)}`,
