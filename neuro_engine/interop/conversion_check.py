@@ -40,7 +40,7 @@ def find_side_effect(call: ModuleCall, probe: Tensor) -> str:
             parameter.detach().normal_(std=_LARGE_WEIGHT)
         weights = {name: x.detach().clone() for name, x in parameters.items()}
         for _ in range(2):
-            with torch.enable_grad(), _SkipDropout():
+            with torch.enable_grad(), _SkipDropout(is_training=is_training):
                 scratch.train(is_training)(inputs)
             memories.append(read_memory(scratch.module))
         changed = list_changes(*memories) + list_changes(weights, dict(scratch.module.named_parameters()))
@@ -162,8 +162,6 @@ class ConversionCheck:
                 output = self._run_module()
             output.backward(direction)
             self._run_network().backward(direction)
-        if masks.has_idle_dropout:
-            raise ValueError("it has a dropout with training=False; pass training=self.training, or remove it")
         if masks.drawn != sum(our_masks):
             raise ValueError(
                 "the converted network would draw other dropout masks; apply each dropout once in each time step, to a "
@@ -202,13 +200,15 @@ class ConversionCheck:
 class _SkipDropout(TorchFunctionMode):
     """Context manager: dropout changes nothing. `drawn` counts the elements of the masks that it would draw."""
 
-    drawn = 0
-    has_idle_dropout = False
+    def __init__(self, *, is_training: bool = True) -> None:
+        super().__init__()
+        self._is_training, self.drawn = is_training, 0
 
     def __torch_function__(self, func: Callable[..., Any], types: Any, args: Any = (), kwargs: Any = None) -> Any:
         if func is not nn.functional.dropout:
             return func(*args, **(kwargs or {}))
-        self.has_idle_dropout |= bool(kwargs["p"]) and not kwargs["training"]
+        if kwargs["p"] and self._is_training and not kwargs["training"]:
+            raise ValueError("it has a dropout with training=False; pass training=self.training, or remove it")
         self.drawn += args[0].numel() if kwargs["p"] else 0
         return args[0]
 

@@ -35,7 +35,8 @@ def test_a_moved_aggregator_has_its_runs_certificates_and_model_in_use(federatio
 
     def walk(commands):
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        subprocess.run(["bash", "-ec", commands], cwd=folder, env={**os.environ, "PATH": path}, check=True)
+        variables = {**os.environ, "PATH": path, "XDG_STATE_HOME": str(folder / "state-home")}
+        subprocess.run(["bash", "-ec", commands], cwd=folder, env=variables, check=True)
 
     def command(line):
         done = federation.command(*line.split())
@@ -57,11 +58,14 @@ def test_a_moved_aggregator_has_its_runs_certificates_and_model_in_use(federatio
         process.terminate()
         process.wait()
 
+    (code := folder / "state-home/neurofed/.code/pumps/first.zip").parent.mkdir(parents=True)
+    code.write_text("saved")
     walk(back_up)
     assert (folder / "backup.tar.gz").stat().st_mode & 0o077 == 0
-    for name in ("runs", "pki"):
+    for name in ("runs", "pki", "state-home"):
         shutil.rmtree(folder / name)
     walk("\n".join(restore))
+    assert code.read_text() == "saved"
     federation.start(*start.split()[1:])
     join(f"127.0.0.2:{port}", "empty")
     federation.wait_until(lambda: _ask_for_model(serving_port), "the model in use")

@@ -10,6 +10,7 @@ import io
 import textwrap
 import warnings
 from typing import Any
+from unittest.mock import patch
 
 import torch
 from torch import Tensor, nn
@@ -165,7 +166,8 @@ def _trace(model: ExportedModel, output_count: int) -> bytes:
 
 def _export(module: nn.Module, arguments: tuple[Any, ...], **options: Any) -> bytes:
     file = io.BytesIO()
-    with warnings.catch_warnings():
+    # At an error, torch prints its whole graph, and no option turns that off
+    with warnings.catch_warnings(), patch.object(torch._C, "_jit_onnx_log", lambda *_: None, create=True):
         # Checks of shapes warn in a trace. This exporter is deprecated, but the new one needs more packages and time.
         warnings.simplefilter("ignore")
         torch.onnx.export(module, arguments, file, opset_version=OPSET, dynamo=False, **options)  # type: ignore[arg-type]

@@ -10,6 +10,7 @@ import torch
 from torch import nn
 
 from neuro_engine.interop.adapted_module import ScoreNetwork
+from neuro_engine.interop.nir_import import OVER_TIME
 from neuro_engine.layer_names import iter_children
 from neuro_engine.layers import EngineLayer
 from neuro_engine.network import SpikingNetwork
@@ -47,6 +48,8 @@ def write_nir(model: TrainedModel, path: Path) -> None:
         steps, _, *sample = _find_shape(exported)
         graph = to_nir(_find_layers(exported.network), sample)
         if isinstance(exported.network, ScoreNetwork):  # a user's module may have hooks
+            if exported.network.readout in ("last", "max"):
+                graph.metadata[OVER_TIME] = exported.network.readout
             _check_outputs(exported, graph)
     except ValueError as error:
         raise ConfigError(f"cannot write {path}: {error}; export FILE.onnx or FILE.safetensors instead") from None
@@ -66,6 +69,9 @@ def _find_layers(network: SpikingNetwork) -> SpikingNetwork:
     if (call := find_module_call(network)) is None:
         return network
     module = call.module
+    if any(map(is_library_neuron, module.modules())):
+        name = type(module).__name__
+        raise ValueError(f"NIR takes only converted neurons, but {name} was not converted, as the run's notes say")
     own_forward = type(module).forward not in (nn.Sequential.forward, SpikingNetwork.forward)
     if own_forward or call.layout != "time-first" or call.output:
         foreign = [name for name, layer in module.named_children() if not isinstance(layer, EngineLayer)]
@@ -74,22 +80,16 @@ def _find_layers(network: SpikingNetwork) -> SpikingNetwork:
             f"NIR has no nodes for {', '.join(names)}: it takes a Sequential of NeuroFed's layers, or a module of "
             "snnTorch or SpikingJelly that was converted"
         )
-    if any(map(is_library_neuron, module.modules())):
-        raise ValueError(
-            f"{type(module).__name__} was not converted, and NIR takes only converted neurons: see the run's notes"
-        )
     return module if isinstance(module, SpikingNetwork) else SpikingNetwork(dict(iter_children(module)))
 
 
 @torch.no_grad()
 def _check_outputs(model: ExportedModel, graph: Any) -> None:
-    """Raise a ValueError unless the graph has the network's outputs, as one of the readouts of its time steps."""
+    """Raise a ValueError unless the graph has the network's outputs, as the sum, mean or last of its time steps."""
     inputs = model.input.encode(model.draw_examples(CHECKED_BATCH_SIZE))
     scores = from_nir(graph).eval()(inputs).float()
     expected = model.network(inputs).float()
-    candidates = (
-        (scores.sum(0), scores.mean(0), scores[-1], scores.amax(0)) if scores.dim() > expected.dim() else (scores,)
-    )
+    candidates = (scores.sum(0), scores.mean(0), scores[-1]) if scores.dim() > expected.dim() else (scores,)
     if all(differences := [describe_difference(expected, candidate) for candidate in candidates]):
         raise ValueError(f"the module computes more than its layers, such as a hook: {differences[0]}")
 

@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cached_property, partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import numpy as np
 import torch
@@ -136,15 +136,18 @@ class Findings:
 
     def _fit_readout(self, prepared: PreparedModule) -> PreparedModule:
         """Let the scores read the time steps as the user's loss does. The default loss takes the scores themselves."""
-        network = prepared.adapted.network
-        if not isinstance(network, ScoreNetwork) or network.time_axis is None:
-            return prepared
-        if not (self.workload.loss or self.workload.own_loop):
+        if (network := self.get_network_with_time(prepared)) is None:
             return prepared
         readout = self.find_readout(prepared)
         if readout in ("last", "max"):
             network.readout = readout
         return replace(prepared, has_readout=readout is not None)
+
+    def get_network_with_time(self, prepared: PreparedModule) -> ScoreNetwork | None:
+        """The network, if a loss or a loop of the user's gets its output with time steps."""
+        network = prepared.adapted.network
+        has_time = isinstance(network, ScoreNetwork) and network.time_axis is not None
+        return cast("ScoreNetwork", network) if has_time and (self.workload.loss or self.workload.own_loop) else None
 
     def find_readout(self, prepared: PreparedModule) -> TimeReadout | None:
         """How the user's loss reads the time steps of the sample of `prepared`. None if that is no known way."""

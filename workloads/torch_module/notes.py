@@ -49,7 +49,7 @@ def _describe_scores(found: Findings) -> Iterator[str]:
     where = "" if found.adapted.layout == "step" else f", and returns its time steps on axis {network.time_axis}"
     scores = _READOUT_WORDS[network.readout]
     if found.workload.loss or found.workload.own_loop:
-        yield f"{name} takes {takes}{where}; the accuracy takes {scores}, which agrees with your loss"
+        yield f"{name} takes {takes}{where}; the accuracy takes {scores}"
     else:
         cause = ", because the output is no spikes" if network.readout == "mean" else ""
         yield f"{name} takes {takes}{where}; the loss is the cross-entropy of {scores}{cause}"

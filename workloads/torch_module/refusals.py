@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 import torch
 
@@ -11,7 +12,7 @@ from workloads.base import Batch
 from workloads.settings import require
 from workloads.torch_module.findings import Findings
 from workloads.torch_module.prepared import list_names
-from workloads.torch_module.survey import ExampleFacts
+from workloads.torch_module.survey import ExampleFacts, Examples
 
 
 def check_class_lists(found: Findings) -> None:
@@ -45,6 +46,25 @@ def check_readout(found: Findings) -> None:
     """Refuse a classifier whose accuracy would be a guess, unless the user's `metrics` scores it."""
     if found.ranks_classes is not False and found.workload.metrics is None:
         found.prepared.require_readout()
+
+
+def check_longest_readout(found: Findings, examples: Examples) -> None:
+    """Refuse sequences that the loss reads otherwise than shorter ones, as `out[:20].mean(0)` does."""
+    network, facts = found.get_network_with_time(found.prepared), examples.survey()
+    if network is None or not facts or not found.classifies:
+        return
+    index = max(range(len(facts)), key=lambda index: facts[index].shapes)
+    if (shapes := facts[index].shapes) <= found.example_spec.shapes:
+        return
+    readout = found.find_once(
+        f"readout {shapes}", lambda: found.find_readout(replace(found.prepared, sample=examples.read([index])))
+    )
+    if readout != ("mean" if network.readout == "sum" else network.readout):
+        raise ExampleError(
+            "the loss reads the time steps of long sequences otherwise than those of test= or input_shape=: choose "
+            "the scores with output=",
+            f"{facts[index].name} has the shape {shapes[0]}",
+        )
 
 
 def check_smallest_batch(found: Findings, size: int, advice: str) -> None:

@@ -49,6 +49,7 @@ from workloads.torch_module.predicting import describe_file_input
 from workloads.torch_module.prepared import PreparedModule
 from workloads.torch_module.refusals import (
     check_class_lists,
+    check_longest_readout,
     check_one_input,
     check_one_shape,
     check_readout,
@@ -84,8 +85,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def check(self, partitions: int, *, replays: bool = False) -> None:
         """Try the data of each worker, the model and the user's functions, so that mistakes show before a run."""
-        self._check_readout()
-        check_class_lists(self.findings)
+        self._check_meaning()
         self._check_shared_data()
         parts = self.partition_indices(partitions) if self.data.partitioned else []
         first_examples = self.data.train.read([part[0] for part in parts][:SAMPLE_EXAMPLES])
@@ -102,7 +102,9 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         if sums := self.sums():
             sums.list_sizes(self.adapted.network)  # refuses too wide a layer
 
-    def _check_readout(self) -> None:
+    def _check_meaning(self) -> None:
+        """Refuse a new run whose classes or scores would be a guess. A stored model of such a run still opens."""
+        check_class_lists(self.findings)
         if not self.prepared.has_readout:
             _ = self.findings.trial  # an error of the user's functions comes first
             check_readout(self.findings)
@@ -122,6 +124,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         for examples in (self.data.train, self.data.test):
             if isinstance(examples, Examples):
                 self._checker.check(examples, trains=examples is self.data.train)
+                check_longest_readout(self.findings, examples)
 
     @cached_property
     def _checker(self) -> ExampleChecker:
@@ -257,6 +260,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
 
     def list_notes(self) -> list[str]:
         """What a run must tell of its module and of shared data. Raises `ExampleError` if those do not fit."""
+        self._check_meaning()
         if not self.data.partitioned:
             return self.list_module_notes()
         self._check_shared_data()

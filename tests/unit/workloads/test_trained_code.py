@@ -172,3 +172,37 @@ def test_a_package_is_imported_also_if_its_copy_cannot_be_written(source, monkey
     monkeypatch.setenv("NEUROFED_CODE_DIR", str(source / "mean.txt"))
     assert answer(plugins.describe_code(registry.GROUP, "owls").sha256) == FIRST
     assert "cannot keep a copy of the code of owls" in caplog.text
+
+
+BY_PATH = {
+    "sys.path": "sys.path.append(str(FILE.parent))\n    from gain import GAIN",
+    "import_module": "sys.path.append(str(FILE.parent))\n    GAIN = importlib.import_module('gain').GAIN",
+    "a namespace": "sys.path.append(str(FILE.parents[1]))\n    import parts.gain\n    GAIN = parts.gain.GAIN",
+    "a spec": "spec = importlib.util.spec_from_file_location('any', FILE)\n"
+    "    spec.loader.exec_module(module := importlib.util.module_from_spec(spec))\n    GAIN = module.GAIN",
+    "runpy": "GAIN = runpy.run_path(str(FILE))['GAIN']",
+    "exec": "exec(FILE.read_text(), found := {})\n    GAIN = found['GAIN']",
+}
+
+
+@pytest.mark.parametrize("way", BY_PATH)
+def test_a_file_that_is_imported_by_path_is_the_saved_one_or_refused(source, way, monkeypatch):
+    head = "import importlib.util, pathlib, runpy, sys\nFILE = pathlib.Path(__file__).parent / 'parts/gain.py'\n"
+    (source / "task.py").write_text(f"{head}def create(settings, seed):\n    {BY_PATH[way]}\n    return GAIN\n")
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    first = get_training_digest("owls")
+    (source / "added.py").write_text("X = 1\n")
+    restart()
+    assert answer(first) == 1
+    edit(source)
+    restart()
+    try:
+        assert answer("") == 22  # from now on, the process has the installed file under its short name
+        if way in ("sys.path", "import_module", "a namespace"):
+            assert answer(first) == 1
+        else:
+            with pytest.raises(ConfigError, match=r"loads .*gain\.py by its path, but that file has changed"):
+                answer(first)
+    finally:
+        for name in ("gain", "parts", "parts.gain"):
+            sys.modules.pop(name, None)

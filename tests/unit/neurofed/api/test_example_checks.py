@@ -286,7 +286,7 @@ def test_a_new_site_is_scored_and_the_model_takes_the_users_batches(tmp_path):
     run = neurofed.run(workload, workers=1, data={"site": tmp_path}, out=tmp_path / "runs", progress=False)
     inputs = torch.tensor(load(tmp_path / "new")[0])
     scores = run.load_into(model()).eval()(inputs.transpose(0, 1))
-    for batch in (inputs, inputs.numpy(), run.task().example_spec.encode(inputs)):
+    for batch in (inputs, inputs.numpy(), list(inputs)):
         torch.testing.assert_close(run.model()(batch), scores.float())
     result = neurofed.evaluate(tmp_path / "new", run=run, html=tmp_path / "new.html")
     wrong = np.flatnonzero(scores.argmax(1).numpy() != Y)

@@ -171,7 +171,7 @@ def test_a_workload_object_has_the_settings_of_its_function_and_divides_one_data
     run = neurofed.run(workload, workers=3, settings=settings, progress=False)
     assert run.model().network.layers["out"].weight.shape == (CLASSES, 6)
     assert sum(worker["examples"] for worker in run.rounds[0]["workers"]) == len(static)
-    assert next(run.task().train_batches(0, 1, 1, 0)).inputs.shape == (3, 32, FEATURES)
+    assert next(run.task().train_batches(0, 1, 1, 0)).inputs.shape == (32, FEATURES)
     with pytest.raises(ConfigError, match="unknown workload 'mine'"):
         neurofed.run("mine")
 

@@ -494,7 +494,7 @@ def test_the_weights_are_those_of_a_plain_loop(name) -> None:
         chosen.net, [DATA], nudge(DATA), loss=chosen.loss, **ONE_CLIENT, **options, **chosen.options
     )
     assert all(torch.equal(x, before[key]) and x.grad is None for key, x in chosen.net.named_parameters())
-    assert isinstance(run.task().build_model(), OwnForwardNetwork) != chosen.converted
+    assert isinstance(run.model().network, OwnForwardNetwork) != chosen.converted
     notes = select_differences(run.report["notes"])
     assert chosen.note in " ".join(notes) if chosen.note else not notes
     assert run.report["final"]["energy_j"] > 0

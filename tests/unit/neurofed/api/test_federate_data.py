@@ -190,7 +190,7 @@ def test_no_example_is_lost_to_a_fixed_batch_size_or_to_a_batch_norm() -> None:
         run = neurofed.federate(net, [data, (FEATURES[:2], LABELS[:2])], nudge(data), **options)
         batches = list(run.task().train_batches(0, 2, 1, 0))
         assert [batch.size for batch in batches] == sizes
-        assert len(torch.cat([batch.inputs[0] for batch in batches]).unique(dim=0)) == 11
+        assert len(torch.cat([batch.inputs for batch in batches]).unique(dim=0)) == 11
         assert [worker["examples"] for worker in run.rounds[0]["workers"]] == [11, 2]
         run.load_into(net).eval()
         scores = F.linear(data[0], net.weight, net.bias) if isinstance(net, Fixed) else net(data[0])

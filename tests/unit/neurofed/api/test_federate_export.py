@@ -143,10 +143,11 @@ def fail(command):
     return str(CliRunner().invoke(cli, command.split()).exception)
 
 
-def test_the_layer_that_onnx_lacks_is_named() -> None:
+def test_the_layer_that_onnx_lacks_is_named(capfd) -> None:
     need("onnxruntime", "onnx")
     with pytest.raises(ConfigError, match=r"the layer body\.between, Digamma: .*aten::digamma"):
         train(HandWritten(Digamma())).export("own.onnx")
+    assert "graph(" not in "".join(capfd.readouterr())
 
 
 def test_nir_does_not_lose_a_hook() -> None:
@@ -155,3 +156,28 @@ def test_nir_does_not_lose_a_hook() -> None:
     module[1].register_forward_hook(lambda _layer, _inputs, output: -output)
     with pytest.raises(ConfigError, match="computes more than its layers"):
         train(module, steps=STEPS).export("own.nir")
+
+
+@pytest.mark.parametrize("step_mode", ["s", "m"])
+@pytest.mark.parametrize("kind", ["LIFNode", "IFNode", "ParametricLIFNode"])
+def test_an_unconverted_network_of_spikingjelly_exports_to_onnx(kind, step_mode) -> None:
+    need("nir", "interop")
+    neurons = getattr(need("spikingjelly.activation_based.neuron", "interop"), kind)(step_mode=step_mode)
+    run = train(nn.Sequential(nn.Linear(8, 16), nn.LayerNorm(16), neurons, nn.Linear(16, 3)), steps=STEPS)
+    assert_onnx_has_the_scores(run)
+    with pytest.raises(ConfigError, match="Sequential was not converted"):
+        run.export("own.nir")
+
+
+@pytest.mark.parametrize("read", [lambda out: out[-1], lambda out: out.amax(0)], ids=["last", "max"])
+def test_exports_and_predictions_read_the_time_steps_as_the_loss_does(read) -> None:
+    nir = need("nir", "interop")
+    module = make_snntorch()[:3]
+    run = train(module, steps=STEPS, precision="fp32", loss=lambda out, y: nn.functional.cross_entropy(read(out), y))
+    run.load_into(module)[1].reset_mem()
+    expected = read(torch.stack([module(INPUTS) for _ in range(STEPS)])).detach()
+    torch.testing.assert_close(compute_scores(run), expected)
+    assert_onnx_has_the_scores(run)
+    assert [int(one.label) for one in neurofed.predict(INPUTS.numpy(), run=run)] == expected.argmax(1).tolist()
+    from_graph = from_nir(nir.read(run.export("own.nir"))).eval()(INPUTS.expand(STEPS, -1, -1))
+    torch.testing.assert_close(from_graph.float(), expected, atol=1e-4, rtol=1e-4)

@@ -3,21 +3,17 @@
 import pytest
 import torch
 import torch.nn.functional as F
-from support.own_networks import STEPS, Integer, Sequence, Spike, fire
+from support.own_networks import STEPS, Integer, Sequence, fire
 from support.spike_sums import EXAMPLES, SPIKE_SUMS, Apply, build_sew, draw_binned_events, draw_frames
 from torch import nn
 
 import neurofed
 from neuro_engine import layers
-from neuro_engine.chip import Chip
-from neuro_engine.core_group import CoreGroup
+from neuro_engine.cost.operation_energy import compute_operation_energy
+from neuro_engine.meter.predictions import count_predictions
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.neuron import LIF
 from neuro_engine.trace import Engine
-from neurofed.report.data import report_data
-from neurofed.report.html import render_html
-from neurofed.v1.monitor_pb2 import Snapshot
-from worker.training.measured_step import compute_step_metrics
 
 
 @pytest.fixture(autouse=True)
@@ -161,47 +157,12 @@ def test_our_own_layers_have_both_conventions_in_a_meter():
     assert meter.mean_spikes["3"] == pytest.approx(mean_spikes)
 
 
-@pytest.mark.parametrize("is_inspected", [True, False], ids=["new", "stored by 0.8"])
-def test_a_report_has_the_second_convention_or_says_why_not(is_inspected):
+def test_the_count_of_a_runs_predictions_has_the_second_convention():
     parts, inputs = build_own_layers(), draw_frames()
     network = SpikingNetwork({str(place): layer for place, layer in enumerate(parts)})
-    group, optimizer = CoreGroup(network, Chip.load("core20_28nm")), torch.optim.SGD(network.parameters(), 0.0)
-    step = group.train_step(inputs, torch.arange(EXAMPLES) % 3, F.cross_entropy, optimizer)
-    counts = compute_step_metrics(step.last_trace, group, inputs if is_inspected else None)
-    report = report_data(Snapshot(spec={"chip": "core20_28nm"}, rounds=[{"round": 1, "train_metrics": counts}]))
-    additions = pytest.approx(count_own_additions(parts, inputs)[0], rel=1e-3) if is_inspected else None
-    assert report["operation_energy"]["rate_additions"] == additions
-    assert ("second convention is missing" in render_html(report)) != is_inspected
-
-
-class IFNeurons(nn.Module):
-    def __init__(self, threshold):
-        super().__init__()
-        self.threshold = threshold
-
-    def forward(self, currents):
-        membrane, spikes = 0, []
-        for current in currents:
-            membrane = membrane + current
-            spikes.append(self.threshold(membrane - 0.7))
-            membrane = membrane - spikes[-1]
-        return torch.stack(spikes)
-
-
-@pytest.mark.parametrize("pool", [nn.AvgPool1d(2), nn.MaxPool1d(2)], ids=["average", "maximum"])
-@pytest.mark.parametrize("threshold", [fire, Spike.apply], ids=["straight through", "function"])
-@pytest.mark.parametrize("is_named", [True, False])
-def test_neurons_count_if_they_feed_only_a_pool_and_other_neurons(is_named, threshold, pool):
-    first, second = (IFNeurons(threshold) if is_named else Apply(IFNeurons(threshold).forward) for _ in range(2))
-    network, inputs = nn.Sequential(nn.Linear(12, 16), first, pool, second, nn.Linear(8, 3)), torch.rand(6, 4, 12)
-    with neurofed.meter(network) as meter:
-        network(inputs).sum().backward()
-    rates = {name: float(network[:end](inputs).detach().mean()) for name, end in (("0", 2), ("3", 4))}
-    assert meter.spike_rates == pytest.approx(rates)
-    assert meter.trace.count("3", Engine.BP).neuron_updates == 6 * 4 * 8
-
-
-def test_a_mask_of_pooled_spikes_is_no_layer_of_neurons():
-    mask = Apply(lambda x: (F.avg_pool1d(x, 2) > 0).float())
-    network = nn.Sequential(nn.Linear(12, 16), Sequence(), mask, nn.Linear(8, 3))
-    assert list(predict(network, torch.rand(STEPS, EXAMPLES, 12)).spike_rates) == ["0"]
+    for _ in range(30):  # the norms' statistics
+        network(inputs)
+    figures = compute_operation_energy(count_predictions(network, [(inputs, EXAMPLES)]), None)
+    assert network.training
+    network.eval()
+    assert figures.rate_additions == pytest.approx(count_own_additions(parts, inputs)[0], rel=1e-3)

@@ -14,7 +14,6 @@ from torch.utils.checkpoint import checkpoint
 import neurofed
 from neuro_engine.chip import Chip
 from neuro_engine.cost import cost
-from neuro_engine.studies.measured_step import MeasuredStep
 from neurofed.cli.hardware.commands import profile, sweep
 from neurofed.errors import ConfigError
 from neurofed.report.data import report_data
@@ -152,8 +151,7 @@ def test_the_papers_figures_are_those_of_a_forward_pass_also_in_a_report():
         "chip_energy_j": meter.prediction.per_example.energy_j,
     }
     expected |= {f"rate_{name}": expected[name] for name in ("additions", "multiply_adds", "energy_j")}
-    counts = {f"step/{name}": x for name, x in MeasuredStep.of_trace(meter.training.trace, {}).table().items()}
-    report = report_data(Snapshot(spec={"chip": meter.chip}, rounds=[{"round": 1, "train_metrics": counts}]))
+    report = report_data(Snapshot(predictions={"chip": meter.chip, **asdict(meter.operation_energy)}))
     for figures in (*(asdict(x.operation_energy) for x in (meter, meter.training)), report["operation_energy"]):
         assert {name: figures[name] for name in expected} == pytest.approx(expected, rel=1e-6, abs=0)
     for text in (str(meter), meter._repr_html_(), render_html(report)):

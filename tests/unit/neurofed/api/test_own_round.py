@@ -138,9 +138,13 @@ def test_a_model_without_its_local_layers_is_not_used(tmp_path, caplog):
     for use in (run.model, run.network, predict, *(partial(run.export, tmp_path / x) for x in ("m.onnx", "m.nir"))):
         with pytest.raises(ConfigError, match="each client has trained its own layers of local="):
             use()
-    assert "initial values" not in caplog.text
-    neurofed.open_run(run.folder).load_into(create_net())
-    assert "the layers of local= have their initial values" in caplog.text
+    assert "were not loaded" not in caplog.text
+    for opened in (run, neurofed.open_run(run.folder)):
+        net = run.load_into(create_net(), client=1)
+        expected = copy.deepcopy(net.state_dict())
+        net[0].reset_parameters()
+        torch.testing.assert_close(opened.load_into(net).state_dict(), expected, rtol=0, atol=0)
+    assert "the layers of local= were not loaded" in caplog.text
     with pytest.raises(ConfigError, match="expected a number from 0 to 1"):
         run.model(client=2)
     with pytest.raises(CheckpointError, match="only their newest local layers"):

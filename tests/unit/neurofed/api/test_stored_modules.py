@@ -74,7 +74,7 @@ def test_its_model_file_predicts(stored, tmp_path):
     with registry.provide(today):
         model_file.write(whole._load_model(None), path)
         arrays, metadata = state_file.read(path)
-        del metadata["settings"]["own_forward"]
+        del metadata["settings"]["own_forward"], metadata["settings"]["force_conversion"]
         state_file.write(path, arrays, metadata)
         network = model_file.read(path).predictor().network
     with torch.no_grad():
