@@ -95,6 +95,7 @@ def define_workload(
     - A label is a class number, also as a float or in a column, a one-hot vector, or a text that `classes` lists.
     - All examples are checked before they train. Test examples that are training examples too are not scored.
     - Datasets that number their classes differently are matched by `class_to_idx`, `classes` or a `ClassLabel`.
+      If that is not possible, they are refused.
     - Shorter sequences are padded at their end with zeros, or with NaN for `Masked`. An argument `lengths` of the
       forward method gets the original lengths.
     - If the module needs a fixed batch size, pass it as `batch_size`. Repeated examples then fill the last batch.

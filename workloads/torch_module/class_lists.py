@@ -20,11 +20,15 @@ _CLASSES_SHOWN = 10
 
 
 class MatchedClasses(NamedTuple):
-    """Datasets by their names in messages, the class of each output if that is known, and a note for the user."""
+    """Datasets by their names in messages, the class of each output if that is known, and a note for the user.
+
+    `conflict` says why no run may train on them as classes.
+    """
 
     parts: Mapping[str, Any]
     names: tuple[str, ...] = ()
     note: str = ""
+    conflict: str = ""
 
 
 class _Source(NamedTuple):
@@ -36,7 +40,7 @@ class _Source(NamedTuple):
 
 
 def match_classes(parts: Mapping[str, Any]) -> MatchedClasses:
-    """Give equally named classes the same number in all parts. If that is not safe, only the note tells of it."""
+    """Give equally named classes the same number in all parts. If that is not safe, the result has a conflict."""
     sources = _list_sources(parts)
     if _find_renumbered_class(sources) or _find_renamed_number(sources):
         sources = [source if _uses_its_numbers(source) else source._replace(numbers={}) for source in sources]
@@ -49,8 +53,7 @@ def match_classes(parts: Mapping[str, Any]) -> MatchedClasses:
         note = f"{renumbered}, so classes are matched by name: the {len(names)} outputs are {shown}"
         return MatchedClasses({key: _renumber(key, part, names) for key, part in parts.items()}, names, note)
     if conflict := renumbered or _find_renamed_number(sources):
-        note = f"{conflict}. The targets train as they are: make sure that a number means one class in all Datasets"
-        return MatchedClasses(parts, note=note)
+        return MatchedClasses(parts, conflict=conflict)
     return MatchedClasses(parts, _find_complete_list(sources) if sources[0].numbers else ())
 
 

@@ -25,6 +25,7 @@ class ModuleData:
         has_client_tests: whether each client has a test set.
         class_names: the class of each number; empty if the Datasets name none.
         class_note: how the classes of the Datasets differ; empty if they agree.
+        class_conflict: how they contradict each other, if they cannot be matched by name.
         pixel_scale: scales their images.
     """
 
@@ -34,6 +35,7 @@ class ModuleData:
     has_client_tests: bool
     class_names: tuple[str, ...]
     class_note: str
+    class_conflict: str
     pixel_scale: PixelScale
 
     @cached_property
@@ -72,7 +74,9 @@ def load_data(clients: Any, test: Any, collate: Collate | None = None) -> Module
     test_set = SurveyedDataset({name: matched.parts[name] for name in test_parts}, collate, scale.find_white)
     train.has_length_last = test_set.has_length_last = test_set.ends_in_length()
     names = matched.names or train.class_names
-    return ModuleData(train, test_set, len(parts or ()), tests is not None, names, matched.note, scale)
+    return ModuleData(
+        train, test_set, len(parts or ()), tests is not None, names, matched.note, matched.conflict, scale
+    )
 
 
 def _list_tests(test: Any, clients: list[Any] | None) -> list[Any] | None:

@@ -16,8 +16,13 @@ from workloads.torch_module.survey import ExampleFacts, Examples
 
 
 def check_class_lists(found: Findings) -> None:
-    """Where the Datasets disagree on classes, the outputs and the setting `classes` must fit their common list."""
+    """Datasets that disagree on classes need a common list, which the outputs and the setting `classes` must fit."""
     data = found.workload.data
+    require(
+        not (data.class_conflict and found.has_class_targets and (found.has_shared_data or found.workload.load)),
+        f"{data.class_conflict}, so the Datasets may contradict each other: give each Dataset, and each wrapper "
+        "around one, an attribute `classes` with the common name of each number in its targets",
+    )
     if not (data.class_note and found.has_shared_data and found.classifies):
         return
     require(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -43,7 +44,7 @@ class LoadedFolder(NamedTuple):
         """The examples for a task. `for_test` holds all of them out, unless `load` has divided them."""
         takes_all = for_test and not self.is_divided
         own = OwnData(folder, [one._replace(held_out=True) for one in self.examples] if takes_all else self.examples)
-        own.rows = self.rows
+        own.rows, own.is_divided = self.rows, self.is_divided
         own.class_digest = hash_class_names(self.unmatched_classes)
         return own
 
@@ -59,8 +60,7 @@ def load_folder(
     Raises:
         ConfigError: if the function fails, or returns no Datasets of these classes.
     """
-    files = sorted(path for path in folder.rglob("*") if path.is_file())
-    key = tuple(classes), [(path, read_file_version(path)) for path in files]
+    key = tuple(classes), [(path, read_file_version(path)) for path in _list_files(folder)]
     if last is not None and last.key == key:
         return last
     assert workload.load is not None
@@ -77,6 +77,18 @@ def load_folder(
                 )
             unmatched = unmatched or matched.names
     return LoadedFolder(key, *_name_examples(folder, datasets), len(datasets) > 1, unmatched)
+
+
+def _list_files(folder: Path) -> list[Path]:
+    """All that `load` may read: also hidden files, and those of linked folders. A link back to the top is left out."""
+    files, top = list[Path](), folder.resolve()
+    seen = {top, *top.parents}
+    for parent, children, names in os.walk(folder, followlinks=True):
+        new = {Path(parent, child).resolve(): child for child in sorted(children)}
+        children[:] = [child for real, child in new.items() if real not in seen]
+        seen.update(new)
+        files += [path for name in sorted(names) if (path := Path(parent, name)).is_file()]
+    return files
 
 
 def _name_examples(folder: Path, datasets: Sequence[SurveyedDataset]) -> tuple[list[Example], dict[str, LoadedRow]]:

@@ -13,7 +13,7 @@ from neurofed.scoring.evaluation import FolderEvaluation, ScoredFile
 from neurofed.scoring.scores import ScoreWarning, Tally
 from neurofed.units import format_quantity
 from workloads.base import predict_classes
-from workloads.notices import collect_warnings, warn_once
+from workloads.notices import collect_warnings
 from workloads.own_data import OwnData, parse_class_names
 from workloads.prediction.model_file import TrainedModel
 from workloads.registry import OWN
@@ -72,8 +72,11 @@ def evaluate_site(model: TrainedModel, folder: Path) -> FolderEvaluation:
 def _compare_classes(model: TrainedModel, own: OwnData) -> None:
     """Refuse a folder in which a class number means something else than at the sites that trained the model."""
     if own.class_digest and not model.class_digest:
-        warn_once("the model does not record its class names, so the folder's classes count in alphabetical order")
-    elif own.class_digest not in ("", model.class_digest):
+        raise ConfigError(
+            f"{own.folder} names its classes, but the model does not record the names, so their numbers may differ: "
+            "evaluate the model's run with --run, or train it with the names as classes=[...]"
+        )
+    if own.class_digest not in ("", model.class_digest):
         raise ConfigError(f"{own.folder} has other classes than the sites that trained the model: rename its classes")
 
 

@@ -101,6 +101,7 @@ class OwnData:
         changed_round: the round from which they differ from those that an earlier version has listed; else 0.
         captions: those of the folder, as the run reads them; None if they are not read yet.
         rows: if a `FolderLoader` has made the examples, the place of each. Their paths then name their content.
+        is_divided: whether that loader has chosen the held-out examples itself.
         class_digest: if that loader has numbered the classes in the order of their names, the digest of these names.
     """
 
@@ -116,6 +117,7 @@ class OwnData:
         self.changed_round = 0
         self.captions: CaptionTable | None = None
         self.rows: Mapping[str, LoadedRow] = {}
+        self.is_divided = False
         self.class_digest = ""
         self._has_run_labels = False
 

@@ -95,13 +95,14 @@ def test_targets_that_agree_stay_as_they_are():
 
 
 @pytest.mark.slow
-def test_a_conflict_that_may_be_none_is_only_named():
+def test_classes_that_cannot_be_matched_are_refused_until_the_datasets_name_them():
     translated = Folder(NAMES)
     translated.classes = ["Vogel", "Katze", "Hund", "Fuchs"]
     for client in (translated, Reversing(Folder(NAMES[::-1]), range(4))):
-        task = prepare([Folder(NAMES), client], Folder(NAMES))
-        assert_true_classes(task)
-        assert "in clients[1]. The targets train as they are" in str(task.list_notes())
+        with pytest.raises(ConfigError, match=r"in clients\[1\], so the Datasets may contradict.*`classes`"):
+            prepare([Folder(NAMES), client], Folder(NAMES))
+        client.classes = list(NAMES)
+        assert_true_classes(prepare([Folder(NAMES), client], Folder(NAMES)))
 
 
 @pytest.mark.slow

@@ -11,6 +11,8 @@ from neurofed.errors import ConfigError
 from neurofed.v1.control_pb2 import RunSpec
 from server.own_data import Participants
 from worker.data.offers import FolderWatch
+from worker.data.own_data import OwnFolder
+from worker.state import StateStore
 from workloads import registry
 
 INPUTS = np.random.default_rng(0).random((600, 8), np.float32)
@@ -89,6 +91,71 @@ def test_an_example_keeps_its_side_when_the_file_changes(tmp_path):
     assert len(after.rows) == 151
     assert set(before.test) < set(after.test)
     assert set(before.train) < set(after.train)
+
+
+def load_standardised(folder):
+    inputs, labels = load(folder)
+    return (inputs - inputs.mean(0)) / inputs.std(0), labels
+
+
+def load_shuffled(folder):
+    inputs, labels = load(folder)
+    order = np.random.default_rng(len(labels)).permutation(len(labels))
+    return (inputs[order[30:]], labels[order[30:]]), (inputs[order[:30]], labels[order[:30]])
+
+
+@pytest.mark.parametrize(("run_id", "initial"), [("first", ""), ("second", "first"), ("second", "model.safetensors")])
+@pytest.mark.parametrize("function", [load, load_standardised, load_shuffled])
+def test_a_worker_never_holds_out_what_the_model_was_trained_on(tmp_path, function, run_id, initial):
+    layout, store = define(function).presets["small"].takes, StateStore(tmp_path / "state")
+    folder = OwnFolder("site", {"data-site": str(write(tmp_path / "site", slice(0, 300)))})
+    before = folder.load_round(layout, store, "first", 1)
+    write(tmp_path / "site", slice(0, 600))
+    for round_number in (2, 2, 3):
+        after = folder.load_round(layout, store, run_id, round_number, initial)
+        assert {one.path for one in before.train}.isdisjoint(one.path for one in after.test)
+        if function is load:
+            assert set(before.test) < set(after.test)
+        else:
+            assert 0 < len(after.test) < 30 if function is load_shuffled else not after.test
+        assert len(after.train) + len(after.test) == 600 or function is load_shuffled
+    assert len(folder.load_round(layout, store, "from-scratch", 1).test) >= 30
+
+
+def test_a_deleted_example_keeps_only_those_that_came_with_it_from_being_held_out(tmp_path):
+    layout, store = define().presets["small"].takes, StateStore(tmp_path / "state")
+    folder, tests = OwnFolder("site", {"data-site": str(tmp_path / "site")}), []
+    for round_number, rows in enumerate([slice(0, 200), slice(5, 400), slice(5, 600)], 1):
+        write(tmp_path / "site", rows)
+        tests.append(set(folder.load_round(layout, store, "run", round_number).test))
+    assert tests[0] >= tests[1] > set()
+    assert tests[1] < tests[2]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("function", [load, load_standardised])
+def test_a_local_run_continues_the_history_of_each_site(tmp_path, function, caplog):
+    workload = define(function)
+    first = train(tmp_path, workload, run_id="first")
+    write(tmp_path / "worker-2", slice(400, 600))
+    second = neurofed.run(
+        workload, workers=3, rounds=1, initial="first", data={"site": tmp_path}, out=tmp_path / "runs"
+    )
+    before, after = ([one["held_out"] for one in run.report["data"]["workers"]] for run in (first, second))
+    assert after[:2] == before[:2]
+    assert after[2] > before[2] if function is load else not after[2]
+    assert ("worker-2: trained examples have vanished" in caplog.text) == (function is load_standardised)
+    assert "worker-0:" not in caplog.text
+
+
+def test_a_linked_folder_is_loaded_again(tmp_path):
+    (site := tmp_path / "site").mkdir()
+    (site / "recordings").symlink_to(write(tmp_path / "disk", slice(0, 40)))
+    (tmp_path / "disk/back").symlink_to(tmp_path)
+    workload = define(lambda folder: load(folder / "recordings"))
+    assert len(load_folder(workload, site).rows) == 40
+    write(tmp_path / "disk", slice(10, 100))
+    assert len(load_folder(workload, site).rows) == 90
 
 
 class Named(list):
