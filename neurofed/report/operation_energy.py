@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from google.protobuf.json_format import MessageToDict
+
 from neurofed import units
 from neurofed.report.layer_costs import align_columns
 from neurofed.report.parts import Table
@@ -22,11 +24,14 @@ def summarize_operation_energy(snapshot: Snapshot) -> dict[str, Any] | None:
     """`operation_energy` of a report: the fields of `PredictionsCounted`. None if the run has counted none."""
     if not snapshot.HasField("predictions"):
         return None
-    counted, figures = snapshot.predictions, dict[str, Any]()
-    for field in counted.DESCRIPTOR.fields:
-        value = None if field.has_presence and not counted.HasField(field.name) else getattr(counted, field.name)
-        figures[field.name] = list(value or ()) if field.name.endswith("_layers") else value
-    return figures
+    fields = MessageToDict(
+        snapshot.predictions, always_print_fields_with_no_presence=True, preserving_proto_field_name=True
+    )
+    return {
+        **dict.fromkeys(snapshot.predictions.DESCRIPTOR.fields_by_name),
+        **fields,
+        "examples": snapshot.predictions.examples,
+    }
 
 
 def format_operation_energy(figures: Mapping[str, Any], chip: str) -> list[str]:

@@ -37,7 +37,7 @@ class BatchNetwork(nn.Module):
         """Score a batch as a DataLoader gives it, or an array or list of examples."""
         if self._require_readout:
             self._require_readout()
-        batch = named or (inputs[0] if len(inputs) == 1 else inputs)
+        batch: Any = named or (inputs[0] if len(inputs) == 1 else inputs)
         encode = self._spec.encode_batch if isinstance(batch, Tensor | tuple | dict) else self._spec.encode
         scores: Tensor = self.network(encode(batch))
         return scores

@@ -170,6 +170,17 @@ def test_a_sites_classes_are_matched_by_name(tmp_path):
         load_folder(define(lambda _: examples), tmp_path)
 
 
+@pytest.mark.slow
+def test_a_model_without_a_record_of_its_classes_does_not_score_named_ones(tmp_path):
+    def load_named(folder):
+        inputs, labels = load(folder)
+        return Named(zip(inputs, labels % 2, strict=True)) if folder.name == "new" else (inputs, labels % 2)
+
+    run = train(tmp_path, define(load_named, classes=2))
+    with pytest.raises(ConfigError, match=r"names its classes, but the model does not record.*classes=\[\.\.\.\]"):
+        neurofed.evaluate(write(tmp_path / "new", slice(500, 600)), run=run)
+
+
 def test_a_folder_of_unknown_files_is_offered_only_to_a_loader(tmp_path):
     watch = FolderWatch({"site": write(tmp_path, slice(0, 9))})
     watch.look()
