@@ -10,10 +10,12 @@ import torch
 from torch import nn
 
 from neuro_engine.interop.adapted_module import ScoreNetwork
+from neuro_engine.interop.nir_import import OVER_TIME
 from neuro_engine.layer_names import iter_children
 from neuro_engine.layers import EngineLayer
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.nir_io import DT, check_neurons, from_nir, to_nir
+from neuro_engine.uncounted import is_library_neuron
 from neurofed.errors import ConfigError
 from neurofed.plugins import import_extra
 from neurofed.storage.files import write_atomically
@@ -46,6 +48,8 @@ def write_nir(model: TrainedModel, path: Path) -> None:
         steps, _, *sample = _find_shape(exported)
         graph = to_nir(_find_layers(exported.network), sample)
         if isinstance(exported.network, ScoreNetwork):  # a user's module may have hooks
+            if exported.network.readout in ("last", "max"):
+                graph.metadata[OVER_TIME] = exported.network.readout
             _check_outputs(exported, graph)
     except ValueError as error:
         raise ConfigError(f"cannot write {path}: {error}; export FILE.onnx or FILE.safetensors instead") from None
@@ -65,6 +69,9 @@ def _find_layers(network: SpikingNetwork) -> SpikingNetwork:
     if (call := find_module_call(network)) is None:
         return network
     module = call.module
+    if any(map(is_library_neuron, module.modules())):
+        name = type(module).__name__
+        raise ValueError(f"NIR takes only converted neurons, but {name} was not converted, as the run's notes say")
     own_forward = type(module).forward not in (nn.Sequential.forward, SpikingNetwork.forward)
     if own_forward or call.layout != "time-first" or call.output:
         foreign = [name for name, layer in module.named_children() if not isinstance(layer, EngineLayer)]
