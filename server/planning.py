@@ -92,7 +92,6 @@ def plan_run(inputs: PlanInputs, origin: Lineage) -> RunPlan:
         choice="compared" if compares else "last",
         choice_data=choice_data or "reported",
         max_drop_data="validation" if inputs.has_validation_data else "reported",
-        trusts_training=inputs.traits.trusts_training,
     )
 
 

@@ -24,7 +24,7 @@ from neurofed.storage.files import make_private_folder
 from neurofed.storage.frozen_store import FrozenStore
 from neurofed.system.deployment import read_deployment
 from neurofed.telemetry.live import trace_work
-from neurofed.v1.fleet_pb2 import Heartbeat, WorkerCode, WorkerStorage
+from neurofed.v1.fleet_pb2 import EndedRuns, Heartbeat, WorkerCode, WorkerStorage
 from worker import board, memory
 from worker.board import Cooling
 from worker.continual.hours import TrainingHours
@@ -157,7 +157,8 @@ def main(options: WorkerOptions) -> None:
     )
     watch.start()
     closing = contextlib.ExitStack()
-    take, rest, describe_serving = _start_serving(options, state_dir, cooling, watch, closing)
+    ended = EndedRuns()
+    take, rest, describe_serving = _start_serving(options, state_dir, cooling, watch, closing, ended)
     execute: Execute = trace_work(
         create_executor(
             options.chip,
@@ -185,6 +186,11 @@ def main(options: WorkerOptions) -> None:
         collector = WorkerCollector(credentials)
         execute = collector.observe(execute)
         serve(collector, options.metrics, options.security)
+
+    def take_ended(newer: EndedRuns) -> None:
+        ended.CopyFrom(newer)
+        StateStore(state_dir).free_ended(newer)
+
     client = FleetClient(
         options.address,
         identity,
@@ -198,7 +204,7 @@ def main(options: WorkerOptions) -> None:
         ),
         offers=lambda: watch.offers,
         frozen_store=FrozenStore(state_dir),
-        on_ended_runs=StateStore(state_dir).free_ended,
+        on_ended_runs=take_ended,
     )
     with closing:
         asyncio.run(_serve_until_signal(client))
@@ -226,9 +232,14 @@ def _describe_storage(state_dir: Path, data_names: Iterable[str], watch: FolderW
 
 
 def _start_serving(
-    options: WorkerOptions, state_dir: Path, cooling: Cooling, watch: FolderWatch, closing: contextlib.ExitStack
+    options: WorkerOptions,
+    state_dir: Path,
+    cooling: Cooling,
+    watch: FolderWatch,
+    closing: contextlib.ExitStack,
+    ended: EndedRuns,
 ) -> tuple[Callable[[ReceivedModel], object], Callable[[Callable[[], bool]], None], Callable[[], Heartbeat]]:
-    """Start to answer predictions, if the user wants it.
+    """Start to answer predictions, if the user wants it. `ended` follows the aggregator's newest message.
 
     Returns:
         `on_model` and `rest` of `create_executor`, and a function that makes the heartbeat's part on predictions.
@@ -244,7 +255,7 @@ def _start_serving(
     if options.serve:
         security = Security(options.serve_tls_dir, check_dates=False) if options.serve_tls_dir else options.security
         closing.callback(serve(model, options.serve, security).server.stop, None)
-    camera = _start_camera_and_page(options, state_dir, model, watch, closing)
+    camera = _start_camera_and_page(options, state_dir, model, watch, closing, ended)
 
     def rest(wanted: Callable[[], bool]) -> None:
         model.yield_to_predictions()
@@ -262,7 +273,12 @@ def _start_serving(
 
 
 def _start_camera_and_page(
-    options: WorkerOptions, state_dir: Path, model: ServedModel, watch: FolderWatch, closing: contextlib.ExitStack
+    options: WorkerOptions,
+    state_dir: Path,
+    model: ServedModel,
+    watch: FolderWatch,
+    closing: contextlib.ExitStack,
+    ended: EndedRuns,
 ) -> BoardCamera | None:
     if not options.camera and not options.page:
         return None
@@ -286,7 +302,9 @@ def _start_camera_and_page(
         guesses = closing.enter_context(contextlib.closing(Guesses(model, data)))
         labeller = Labeller(folder, watch.notice_change, state_dir)
         progress = LabelProgress(state_dir, data, folder, trusts=options.trust_aggregator)
-        shown = Board(options.name, data, model, labeller, guesses, progress, camera)
+        shown = Board(
+            options.name, data, model, labeller, guesses, progress, camera, lambda: ended.refused_cycles.get(data, "")
+        )
         serve_page(shown, options.page, state_dir, options.serve_tls_dir, options.address)
     return camera and closing.enter_context(camera)
 

@@ -65,8 +65,6 @@ class WorkloadTraits:
     """Whether round 0 has sums. It serves only to warn of their lack before the task exists."""
     needs_training: bool = True
     """Whether training can improve the model of those sums, as in the task's `SumsMethod`."""
-    trusts_training: bool = True
-    """Whether a run keeps its last model, and not a trained round 0, if its examples are too few to compare them."""
     enlarges_images: bool = False
     """Whether the model's answer is an image, which a camera cannot use."""
     partition: str = ""

@@ -1,15 +1,8 @@
-"""Whether confidences and claims of a gain mean what they say, and whether a rare class is learnt.
+"""Whether confidences mean what they say, and whether a rare class is learnt.
 
 Confidence: five simulated workers train the preset `pretrained` with its defaults. Its model then answers for at most
 2000 test files, which the run never had. Each seed divides the training files anew. The sums are exact, so
 that hardly changes the model.
-
-Chance: the answers of each round of one run of `fine-tuned` on TrashNet are resampled 2000 times, with random and with
-true labels, and judged as a run judges them. One worker also stands for the aggregator's validation data.
-
-Drawn answers: five workers with 20 held-out examples each, unless a row says otherwise. See `drawn_answers.py`.
-
-Error rates: each kind of score, with and without masks, and 1 to 300 examples on a worker. See `error_rates.py`.
 
 Rare classes: see `rare_classes.py`. With --quick, digits and a tiny backbone stand in everywhere.
 `--part NAME` measures one part, and leaves the others in the file of `--json` as they are.
@@ -17,7 +10,6 @@ Rare classes: see `rare_classes.py`. With --quick, digits and a tiny backbone st
 
 from __future__ import annotations
 
-import itertools
 import json
 import tempfile
 from collections.abc import Callable, Sequence
@@ -26,20 +18,16 @@ from pathlib import Path
 from statistics import fmean
 
 import torch
-from rich.progress import track
 from support.results import finish, must
 
-from benchmarks.evaluation.chance import measure_claims, record_answers
 from benchmarks.evaluation.confidence import measure_confidence, unpack_sets
-from benchmarks.evaluation.drawn_answers import SITUATIONS, measure_situation
-from benchmarks.evaluation.error_rates import CELLS, list_targets, measure_cell
 from benchmarks.evaluation.rare_classes import SEEDS, measure_balancing
 from benchmarks.fine_tuning.runs import split
-from benchmarks.pretrained.federation import share_caches, write_tiny_backbone
+from benchmarks.pretrained.federation import share_caches
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.support.ledger import Ledger, Row, make_parser
 
-PARTS = ("drawn answers", "error rates", "chance", "confidence", "rare classes")
+PARTS = ("confidence", "rare classes")
 _FIGURES = ("accuracy", "mean_confidence", "expected_calibration_error", "kept_round")
 
 
@@ -63,29 +51,6 @@ def _measure_confidences(
     return rows, targets
 
 
-def _measure_chance(ledger: Ledger, work: Path, *, quick: bool) -> tuple[list[Row], list[Row]]:
-    photos = PhotoSet.unpack("digits" if quick else "trashnet", work)
-    settings = {"backbone": write_tiny_backbone(work), "size": "16", "stages": "2", "rounds": "2"} if quick else {}
-    recorded = ledger.once({"answers_of": photos.name}, partial(record_answers, photos, settings), needed=True)
-    draws = 20 if quick else 2000
-    rows = []
-    for labels, examples, workers in itertools.product(("random", "true"), (40, 100, 400), (1, 3, 5)):
-        claims = measure_claims(recorded, examples, workers, draws, has_random_labels=labels == "random")
-        rows.append({"labels": labels, "examples": examples, "judges": workers, **claims})
-    worst = max(row["beats_chance"] for row in rows if row["labels"] == "random")
-    return rows, [must("random labels: a later round is said to beat chance, %, worst case", 100 * worst, "<=", 10)]
-
-
-def _measure_drawn_answers(*, quick: bool) -> tuple[list[Row], list[Row]]:
-    measured = [measure_situation(situation, 20 if quick else 4000) for situation in SITUATIONS]
-    return [row for row, _ in measured], [target for _, target in measured]
-
-
-def _measure_error_rates(*, quick: bool) -> tuple[list[Row], list[Row]]:
-    rows = [measure_cell(cell, 2 if quick else 4000) for cell in track(CELLS, "error rates")]
-    return rows, list_targets(rows)
-
-
 def _measure_rare_classes(ledger: Ledger, *, quick: bool) -> tuple[list[Row], list[Row]]:
     balancing = ledger.once({"part": "rare classes"}, partial(measure_balancing, quick=quick), needed=True)
     return balancing["rows"], [balancing["target"]]
@@ -105,9 +70,6 @@ def main() -> None:
         work.mkdir(parents=True, exist_ok=True)
         share_caches(work / "caches")
         measures: Sequence[Callable[..., tuple[list[Row], list[Row]]]] = (
-            _measure_drawn_answers,
-            _measure_error_rates,
-            partial(_measure_chance, ledger, work),
             partial(_measure_confidences, ledger, work, seeds),
             partial(_measure_rare_classes, ledger),
         )

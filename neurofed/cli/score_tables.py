@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+
+import click
 from rich import box
 from rich.console import Group, RenderableType
 from rich.table import Table
@@ -26,9 +29,19 @@ def print_summary(snapshot: Snapshot, console: TextConsole | None = None) -> Non
     console = console or TextConsole()
     summary = report_data(snapshot)["summary"]
     headline, *lines = list_summary_lines(summary)
-    warnings = [Text(f"warning: {warning['text']}", "yellow") for warning in summary["warnings"]]
+    warnings = [Text(f"warning: {_name_folder(warning['text'])}", "yellow") for warning in summary["warnings"]]
     for part in (Text(headline, "bold"), *map(Text, lines), *warnings, *map(Text, summary["advice"])):
         console.print(part, soft_wrap=not console.is_terminal)
+
+
+def _name_folder(text: str) -> str:
+    """The command that overrides a refusal needs the `--out` of the command that has trained the run."""
+    from neurofed.cli.local_run import format_out
+
+    context = click.get_current_context(silent=True)
+    if context is None or not (out := context.params.get("out")):
+        return text
+    return re.sub(r"--use \d+(?=`)", lambda found: found[0] + format_out(out), text)
 
 
 def render_scores(snapshot: Snapshot) -> list[RenderableType]:

@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from neurofed import metrics
-from neurofed.compat.events import add_sums_of_note
+from neurofed.compat.events import add_sums_of_note, convert_comparison
 from neurofed.compat.presets import find_earlier_preset
 from neurofed.events.costs import add_seconds
 from neurofed.events.merging import is_merge_due, merge_rounds, show_round
@@ -22,8 +22,9 @@ from neurofed.events.upgrades import describe_changed_examples, describe_upgrade
 from neurofed.options.cost_rule import CostRule
 from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import format_wait_condition
-from neurofed.scoring.best import find_best_round, forget_best_rounds, record_best_round, restart_best_rounds
+from neurofed.scoring.best import find_best_round, forget_best_rounds
 from neurofed.scoring.bursts import read_groups, record_burst_scores
+from neurofed.scoring.ranking import record_best_round, settle_best_round
 from neurofed.transport.record_names import CLASS_LISTS_QUERY, EVALUATE, IN_USE, RELAY_SIZE_QUERY, SUMS_QUERY
 from neurofed.v1 import control_pb2, monitor_pb2
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerRound, WorkerView
@@ -132,6 +133,7 @@ def _on_run_submitted(snapshot: Snapshot, event: monitor_pb2.RunSubmitted) -> No
     if event.HasField("code"):
         snapshot.code.CopyFrom(event.code)
     snapshot.default_rounds = event.default_rounds
+    snapshot.is_guest = event.is_guest
     snapshot.state = control_pb2.RUN_STATE_WAITING
     snapshot.started_unix_s = snapshot.started_unix_s or snapshot.updated_unix_s
 
@@ -248,6 +250,9 @@ def _on_round_started(snapshot: Snapshot, event: monitor_pb2.RoundStarted) -> No
 
 
 def _on_task_sent(snapshot: Snapshot, event: monitor_pb2.TaskSent) -> None:
+    if event.is_comparison:
+        snapshot.comparison_bytes += event.bytes_down
+        return
     only_asks = event.kind in (CLASS_LISTS_QUERY, RELAY_SIZE_QUERY)
     if not event.round and event.kind.startswith(("query", EVALUATE)) and not only_asks:
         snapshot.sums_round.SetInParent()
@@ -370,8 +375,6 @@ def _on_model_evaluated(snapshot: Snapshot, event: monitor_pb2.ModelEvaluated) -
         view.wall_s = event.wall_s or view.wall_s
         view.evaluated = True
         view.unfinished = event.unfinished
-        if event.round == snapshot.burst.round and _workers_choose(snapshot, event.metrics):
-            restart_best_rounds(snapshot, event)
         record_best_round(snapshot, event)
         view.sums[:] = event.sums
         if event.unfinished and has_finished_model(snapshot):
@@ -397,7 +400,9 @@ def _on_scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -
     if not event.round:
         snapshot.sums_round.SetInParent()
     worker_round = _get_or_add_worker_round(snapshot, event.round, event.worker)
-    if worker_round is not None:
+    if event.is_comparison:
+        snapshot.comparison_bytes += event.bytes_up
+    elif worker_round is not None:
         worker_round.bytes_up += event.bytes_up
         _add_seconds(worker_round, event)
         if not event.purpose:
@@ -407,10 +412,11 @@ def _on_scores_received(snapshot: Snapshot, event: monitor_pb2.ScoresReceived) -
                 _set_groups(worker_round.groups, read_groups(snapshot.spec, event))
     if snapshot.HasField("burst"):
         worker = _get_or_add_worker(snapshot, event.worker)
-        if not event.round or (event.purpose == IN_USE and event.round == snapshot.burst.round):
+        # Earlier versions have scored the model before a burst in its first round, and others with this purpose later
+        is_earlier_model = event.purpose == IN_USE and (event.is_comparison or event.round == snapshot.burst.round)
+        if not event.round or is_earlier_model:
             _set_groups(worker.burst_start, read_groups(snapshot.spec, event))
-        # At the start of a burst, the change in the scores of the current model is the drift.
-        if event.purpose == IN_USE and event.round == snapshot.burst.round:
+        if is_earlier_model:  # the change in its scores is the drift
             worker.drift.clear()
             worker.drift.update(
                 {name: n - worker.scores[name] for name, n in event.metrics.items() if name in worker.scores}
@@ -436,12 +442,7 @@ def _on_model_chosen(snapshot: Snapshot, event: monitor_pb2.ModelChosen) -> None
         _add_note(snapshot, f"the run goes back to the model of round {event.model_round}")
         return
     snapshot.hand_over.CopyFrom(event)
-    if snapshot.best_rounds and event.model_round != find_best_round(snapshot):  # a higher score was chance
-        name = snapshot.best_rounds[-1].score
-        scores = event.after if event.model_round else event.before
-        value = read_plan(snapshot).select_choosing_scores(scores).get(name, 0.0)
-        forget_best_rounds(snapshot, event.model_round)
-        snapshot.best_rounds.add(round=event.model_round, score=name, value=value)
+    settle_best_round(snapshot, event.model_round, event.after if event.model_round else event.before)
 
 
 def _on_baselines_planned(snapshot: Snapshot, event: monitor_pb2.BaselinesPlanned) -> None:
@@ -472,7 +473,10 @@ def _on_frozen_file_pinned(snapshot: Snapshot, event: monitor_pb2.FrozenFilePinn
 
 
 def _on_frozen_file_sent(snapshot: Snapshot, event: monitor_pb2.FrozenFileSent) -> None:
-    snapshot.frozen_bytes_down += event.bytes_down
+    if event.is_comparison:
+        snapshot.comparison_bytes += event.bytes_down
+    else:
+        snapshot.frozen_bytes_down += event.bytes_down
 
 
 def _on_run_noted(snapshot: Snapshot, event: monitor_pb2.RunNoted) -> None:
@@ -498,7 +502,7 @@ def _on_run_planned(snapshot: Snapshot, event: monitor_pb2.RunPlanned) -> None:
 
 
 def _on_models_compared(snapshot: Snapshot, event: monitor_pb2.ModelsCompared) -> None:
-    snapshot.comparison.CopyFrom(event)
+    snapshot.replacement.CopyFrom(convert_comparison(snapshot, event))
 
 
 def _on_replacement_checked(snapshot: Snapshot, event: monitor_pb2.ReplacementChecked) -> None:
@@ -521,6 +525,9 @@ def _on_checkpoint_written(snapshot: Snapshot, event: monitor_pb2.CheckpointWrit
     if event.HasField("model_round"):  # the new model was refused, and an older one stays the current one
         snapshot.models_refused += 1
         forget_best_rounds(snapshot, event.round)  # older versions do not mark its scores as refused
+        if (find_best_round(snapshot) or 0) > event.model_round:  # that round has led to the refused one
+            kept = _find_round(snapshot, event.model_round) if event.model_round else None
+            settle_best_round(snapshot, event.model_round, kept.metrics if kept else snapshot.initial_metrics)
         snapshot.scored_round = event.model_round
         if snapshot.model_round != event.model_round:  # a whole cycle is refused
             snapshot.model_round = event.model_round

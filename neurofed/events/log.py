@@ -47,6 +47,7 @@ _SYNCED_EVENTS: Final = frozenset(
         "pause_requested",
         "run_paused",
         "model_chosen",
+        "replacement_checked",
         "frozen_file_pinned",
         "round_aggregated",  # the checkpoint of the round follows, and must not be newer than the log
         "model_evaluated",
@@ -90,7 +91,7 @@ def fold_beginning(path: Path) -> Snapshot:
 def fold_rounds(path: Path) -> Snapshot:
     """A run with only the scores and checkpoints of its rounds. Other lines are not parsed, which is much faster."""
     names: tuple[str, ...] = ("run_submitted", "data_agreed", "round_started", "model_evaluated", "checkpoint_written")
-    names += ("run_planned", "models_compared", "hand_over_planned", "model_chosen", "burst_started", "run_upgraded")
+    names += ("run_planned", "hand_over_planned", "model_chosen", "burst_started", "run_upgraded")
     names += ("examples_changed",)
     kinds = [f'"{name}": {{'.encode() for name in names]
     return fold_all(_parse_event(line, path) for line in read_lines(path) if any(kind in line.text for kind in kinds))

@@ -83,6 +83,8 @@ def validate_offers(offers: Iterable[fleet_pb2.DataOffer]) -> dict[str, fleet_pb
             or len(offer.kind) > 40
         ):
             raise DataError(f"the offered data set {offer.name[:40]!r} has an invalid name, kind or number of examples")
+        if not 0 <= offer.relabelled < _MAX_EXAMPLES:
+            raise DataError(f"the offered data set {offer.name!r} has an invalid number of corrected labels")
         if not 0 <= offer.deleted < _MAX_EXAMPLES:
             raise DataError(
                 f"the offered data set {offer.name!r} has an invalid number of deleted examples: {offer.deleted}"

@@ -16,12 +16,12 @@ from neurofed.v1.monitor_pb2 import RunPlanned, Snapshot
 Start: TypeAlias = Literal["random", "initial-body", "initial", "sums", "shipped"]
 """The origin of round 0. `initial-body` is `--initial` with a new last layer. `shipped` comes with the workload."""
 Choice: TypeAlias = Literal["last", "compared", "best-score"]
-"""Which model a run or a burst keeps. `compared` keeps its start unless training is better. `best-score` only explains
+"""Which model a run or a burst keeps. `compared` keeps its start if training is worse. `best-score` only explains
 logs of version 0.4: there, the best reported score had to exceed that of the start by one standard error."""
 ScoredData: TypeAlias = Literal["validation", "workers", "test", "reported"]
 """The aggregator's validation data, the workers' held-out examples, or the test data. `reported` means the test data
 if there are any, and else the workers' examples."""
-StageName: TypeAlias = Literal["head-refit", "keep-better", "drift", "max-drop", "guard"]
+StageName: TypeAlias = Literal["head-refit", "selection"]
 """A feature that takes part in the rounds, see `server.rounds.stages`."""
 
 
@@ -37,8 +37,7 @@ class RunPlan:
         validates_sums: whether sums end with a step on left-out examples.
         choice: which model the run or a burst keeps.
         choice_data: the examples that choose this model, and the best round.
-        max_drop_data: the examples on which `--max-drop` and the guard look for a loss.
-        trusts_training: whether the trained model is kept if the examples are too few to decide.
+        max_drop_data: the aggregator's examples, which can refuse a model that the workers' examples prefer.
     """
 
     start: Start = "random"
@@ -49,7 +48,6 @@ class RunPlan:
     choice: Choice = "last"
     choice_data: ScoredData = "reported"
     max_drop_data: ScoredData = "reported"
-    trusts_training: bool = True
 
     @property
     def has_trained_start(self) -> bool:
@@ -65,12 +63,13 @@ class RunPlan:
         """The stages of the run's rounds, in their order. A plain run has none."""
         wanted: dict[StageName, bool] = {
             "head-refit": self.start == "sums" or self.sums_in_bursts or self.sums_after_training,
-            "keep-better": self.choice != "last" or self.awaits_sums(run) or self.holds_back_models(run),
-            "drift": is_standing(run) and bool(run.data) and not run.buffer,
-            "max-drop": bool(run.max_drop),
-            "guard": self.guards_model(run),
+            "selection": self.stores_fallback(run) or self.guards_model(run) or bool(run.max_drop),
         }
         return [name for name, is_wanted in wanted.items() if is_wanted]
+
+    def stores_fallback(self, run: RunSpec) -> bool:
+        """Whether the model before a cycle is needed after later rounds have replaced it."""
+        return self.choice != "last" or self.awaits_sums(run) or self.holds_back_models(run)
 
     def chooses_final_model(self, run: RunSpec) -> bool:
         """Whether the run ends with a choice between round 0 and later rounds. A standing run chooses in each burst."""

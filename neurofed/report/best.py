@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 from neurofed.events.summary import EVALUATED_BY_AGGREGATOR, EVALUATED_BY_WORKERS, find_evaluator, one_line
@@ -15,7 +16,7 @@ from neurofed.v1.monitor_pb2 import RoundView, Snapshot
 
 def summarize_best_round(snapshot: Snapshot) -> dict[str, Any] | None:
     """The best round, the name and value of its score, and all this as one line. None if no round has a score."""
-    if not snapshot.best_rounds:
+    if not snapshot.best_rounds or not math.isfinite(snapshot.best_rounds[-1].value):
         return None
     best, run = snapshot.best_rounds[-1], snapshot.spec
     score = f"{get_score_title(best.score)} {format_score(best.score, best.value)}"
@@ -47,8 +48,8 @@ def is_selected(snapshot: Snapshot, view: RoundView) -> bool:
     has_other_scores = plan.select_choosing_scores(scores) != scores
     if has_other_scores and find_evaluator(view.metrics) != EVALUATED_BY_WORKERS:
         return False
-    if snapshot.HasField("comparison"):
-        return bool(snapshot.comparison.score)
+    if snapshot.HasField("replacement"):
+        return bool(snapshot.replacement.score)
     if snapshot.hand_over.trained_round:
         return True
     has_later = any(later.round > view.round and later.metrics for later in snapshot.rounds[-2:])

@@ -20,10 +20,10 @@ from neurofed.options.compatibility import is_masked
 from neurofed.options.plan import has_finished_model, read_plan
 from neurofed.options.standing import is_standing
 from neurofed.report.best import is_selected
+from neurofed.report.decision import NOT_DEPLOYED, REFUSED_MODEL, describe_refused_model, describe_undeployed_model
 from neurofed.report.gain import describe_worse_result
 from neurofed.report.lost_work import find_lost_work
 from neurofed.report.refused import REFUSED_WORKERS, describe_refused
-from neurofed.report.replacement import NOT_DEPLOYED, REFUSED_MODEL, describe_refused_model, describe_undeployed_model
 from neurofed.report.unfinished import UNFINISHED, describe_unfinished_run
 from neurofed.report.unscored import NO_SCORE, describe_unscored_run
 from neurofed.scoring.best import PSNR, SELECTED, balances_classes, format_score, get_score_title

@@ -78,7 +78,7 @@ def summarize_run(
         "headline": _write_headline(snapshot, name, score, counts, figures["rounds"]),
         "uncertainty": _describe_interval(counts) if counts else _describe_references(scores, name),
         "energy": _describe_energy(figures["energy_j"], figures["backbone_j"]),
-        "traffic": _describe_traffic(traffic_bytes, snapshot.frozen_bytes_down),
+        "traffic": _describe_traffic(traffic_bytes, snapshot.frozen_bytes_down, snapshot.comparison_bytes),
         "links": report["links"]["text"] if report["links"] else "",
         "totals": {
             "energy_j": figures["energy_j"],
@@ -160,7 +160,7 @@ def _describe_course(snapshot: Snapshot, name: str, rounds: int) -> str:
     """The end of a headline: how training has led to the score."""
     kept = snapshot.scored_round
     if _keeps_start(snapshot) and rounds:
-        return f"; {format_quantity(rounds, 'round')} brought no clear gain, so {_KEEPS_START}"
+        return f"; {format_quantity(rounds, 'round')} brought no gain, so {_KEEPS_START}"
     if not kept:
         return ", before training" if snapshot.spec.rounds else ", without training rounds"
     duration = format_quantity(kept, "round")
@@ -209,11 +209,12 @@ def _describe_energy(energy_j: float | None, features_j: float | None) -> str:
     return f"{units.energy(energy_j)} on the chips (modelled){features}"
 
 
-def _describe_traffic(traffic_bytes: int, backbone_bytes: int) -> str:
+def _describe_traffic(traffic_bytes: int, backbone_bytes: int, comparison_bytes: int) -> str:
     if not traffic_bytes:
         return ""
     files = f", with {units.data(backbone_bytes)} of backbones and other weight files" if backbone_bytes else ""
-    return f"{units.data(traffic_bytes)} of traffic (measured){files}"
+    comparisons = f", and {units.data(comparison_bytes)} more to compare models" if comparison_bytes else ""
+    return f"{units.data(traffic_bytes)} of traffic (measured){files}{comparisons}"
 
 
 def _find_next_step(snapshot: Snapshot, out: Path | None) -> dict[str, str] | None:

@@ -12,7 +12,7 @@ from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import BurstScores, GroupScore, ScoresReceived, Snapshot, WorkerRound
 
 OLD, NEW, ALL = "old", "new", "all"
-"""Groups of held-out examples. Relays and secure aggregation have only `ALL`."""
+"""Groups of held-out examples. A report without the sizes of its groups counts as `ALL`."""
 LABELS: Final = "labels"
 """All new examples, also those for training. Only the model before the burst has seen none of them."""
 _REMEMBERED_BURSTS: Final = 10

@@ -11,6 +11,8 @@ from neurofed import metrics
 from neurofed.scoring.scores import Evaluation, PairedSums
 
 _MAX_SUM: Final = 1e100
+_MARGIN_Z: Final = 1.645
+"""The one-sided level of 5 %."""
 
 
 class ExampleScores(NamedTuple):
@@ -50,6 +52,30 @@ def sum_differences(before: Sequence[float], after: ExampleScores) -> PairedSums
         by_group[group] += difference
     squares = math.fsum(difference**2 for difference in differences)
     return PairedSums(len(differences), len(by_group), squares, math.fsum(total**2 for total in by_group.values()))
+
+
+def find_squares(name: str, first: Mapping[str, float], second: Mapping[str, float]) -> float:
+    """The variance of the summed gain between two models on one node's examples. NaN if only their means are known.
+
+    The aggregator has the scores of its own examples. A worker reports the sums with the model that it scores later.
+    """
+    earlier, later = list_example_scores(first, name), list_example_scores(second, name)
+    if earlier and later:
+        sums = sum_differences(earlier.values, later)
+    else:
+        # A model is paired with each one before it, so its number in the comparison is that of its pairs
+        reported = sorted((one.paired if isinstance(one, Evaluation) else {} for one in (first, second)), key=len)
+        sums = reported[1].get(name_pair(name, len(reported[0])))
+    return max(sums.squares, sums.group_squares) if sums else math.nan
+
+
+def word_gain(total_gain: float, variance: float) -> str:
+    """The `verdict` of a paired z-test, which is McNemar's test for accuracies. It decides nothing."""
+    if not math.isfinite(total_gain + variance):
+        return ""
+    if abs(total_gain) <= _MARGIN_Z * math.sqrt(variance):
+        return "undecided"
+    return "better" if total_gain > 0 else "not-better"
 
 
 def name_pair(name: str, earlier_model: int) -> str:

@@ -14,7 +14,10 @@ PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-o
 - HAND_OUT: answer predictions with the model, and do not score it.
 """
 COMPARED = "compared-model"
-"""Entry of a CANDIDATE: its number in a comparison, which begins with 0. It asks for paired sums."""
+"""Entry of an evaluation: the model's number in a comparison, which begins with 0. It asks for paired sums."""
+ACCEPTED_ROUND = "accepted-round"
+"""Entry beside COMPARED: the round whose held-out examples have accepted the model to protect. They are the old ones.
+It is a round of the run in UNSEEN_BY, if there is one."""
 UNSEEN_BY = "unseen-by"
 """Entry of a CANDIDATE: the name of another run. Held-out examples that this run has trained on are not scored."""
 NEEDS_SCORE = "needs-score"

@@ -366,6 +366,7 @@ class DataOffer(_message.Message):
     TRUSTS_AGGREGATOR_FIELD_NUMBER: _builtins.int
     CLASS_EXAMPLES_FIELD_NUMBER: _builtins.int
     RENAMES_FIELD_NUMBER: _builtins.int
+    RELABELLED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name by which runs select the data."""
     kind: _builtins.str
@@ -380,6 +381,8 @@ class DataOffer(_message.Message):
     """held_out says whether a new run gets a score from these data. A worker reports it with its number of examples."""
     trusts_aggregator: _builtins.bool
     """trusts_aggregator is true if the worker sends sums of these data without other workers. A relay does not report it."""
+    relabelled: _builtins.int
+    """relabelled is the number of times that an example of the folder has got another label."""
     @_builtins.property
     def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """classes are the names of the classes, sorted; empty if the worker does not report them."""
@@ -410,10 +413,11 @@ class DataOffer(_message.Message):
         trusts_aggregator: _builtins.bool | None = ...,
         class_examples: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         renames: _abc.Iterable[Global___ClassRename] | None = ...,
+        relabelled: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "class_examples", b"class_examples", "classes", b"classes", "deleted", b"deleted", "examples", b"examples", "held_out", b"held_out", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others", "renames", b"renames", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator", "class_examples", b"class_examples", "classes", b"classes", "deleted", b"deleted", "examples", b"examples", "held_out", b"held_out", "kind", b"kind", "labels", b"labels", "name", b"name", "others", b"others", "relabelled", b"relabelled", "renames", b"renames", "trusts_aggregator", b"trusts_aggregator"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__trusts_aggregator: _TypeAlias = _typing.Literal["trusts_aggregator"]  # noqa: Y015
     _WhichOneofArgType__trusts_aggregator: _TypeAlias = _typing.Literal["_trusts_aggregator", b"_trusts_aggregator"]  # noqa: Y015
@@ -705,19 +709,47 @@ class EndedRuns(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class RefusedCyclesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     RUNS_FIELD_NUMBER: _builtins.int
+    REFUSED_CYCLES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def runs(self) -> _containers.RepeatedCompositeFieldContainer[Global___EndedRun]:
         """runs are in no particular order."""
+
+    @_builtins.property
+    def refused_cycles(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """refused_cycles say why a continual run has refused its last training cycle, by the name of its data. They travel
+        here because the same workers need them at the same times.
+        """
 
     def __init__(
         self,
         *,
         runs: _abc.Iterable[Global___EndedRun] | None = ...,
+        refused_cycles: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["runs", b"runs"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["refused_cycles", b"refused_cycles", "runs", b"runs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -748,6 +748,7 @@ class RunSubmitted(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     COMMIT_FIELD_NUMBER: _builtins.int
     DEFAULT_ROUNDS_FIELD_NUMBER: _builtins.int
+    IS_GUEST_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
@@ -757,6 +758,8 @@ class RunSubmitted(_message.Message):
     """commit is the source revision, if it is known."""
     default_rounds: _builtins.bool
     """default_rounds is true if the number of rounds is the preset's, and not the user's."""
+    is_guest: _builtins.bool
+    """is_guest is true for a run of `neurofed run`, a simulation or Flower. An aggregator neither continues nor deploys it."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -773,11 +776,12 @@ class RunSubmitted(_message.Message):
         version: _builtins.str = ...,
         commit: _builtins.str = ...,
         default_rounds: _builtins.bool = ...,
+        is_guest: _builtins.bool = ...,
         code: _fleet_pb2.PluginCode | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "commit", b"commit", "default_rounds", b"default_rounds", "run_id", b"run_id", "spec", b"spec", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "commit", b"commit", "default_rounds", b"default_rounds", "is_guest", b"is_guest", "run_id", b"run_id", "spec", b"spec", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1095,6 +1099,7 @@ class TaskSent(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     BYTES_DOWN_FIELD_NUMBER: _builtins.int
+    IS_COMPARISON_FIELD_NUMBER: _builtins.int
     worker: _builtins.str
     """worker identifies the worker."""
     round: _builtins.int
@@ -1103,6 +1108,8 @@ class TaskSent(_message.Message):
     """kind is Flower's message type, such as `train`."""
     bytes_down: _builtins.int
     """bytes_down is the size of all messages with the task, measured."""
+    is_comparison: _builtins.bool
+    """is_comparison is true if the task only compares models. Its bytes belong to no round."""
     def __init__(
         self,
         *,
@@ -1110,10 +1117,11 @@ class TaskSent(_message.Message):
         round: _builtins.int = ...,
         kind: _builtins.str = ...,
         bytes_down: _builtins.int = ...,
+        is_comparison: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_down", b"bytes_down", "kind", b"kind", "round", b"round", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_down", b"bytes_down", "is_comparison", b"is_comparison", "kind", b"kind", "round", b"round", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1536,7 +1544,7 @@ class ModelEvaluated(_message.Message):
     refused: _builtins.bool
     """refused is true if this model was worse than the current one, and was dropped."""
     earlier_round: _builtins.int
-    """earlier_round is the round of the model from which a burst has started, in the burst's first round."""
+    """earlier_round is the round of the model from which a burst has started. Only stored logs have it."""
     unfinished: _builtins.bool
     """unfinished is true if this model still awaits its last sums."""
     @_builtins.property
@@ -1559,7 +1567,7 @@ class ModelEvaluated(_message.Message):
 
     @_builtins.property
     def earlier_metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """earlier_metrics are that model's scores on the same examples, if the workers have measured them."""
+        """earlier_metrics are that model's scores on the same examples. Only stored logs have them."""
 
     def __init__(
         self,
@@ -1645,23 +1653,49 @@ class BurstStarted(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class RelabelledEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ROUND_FIELD_NUMBER: _builtins.int
     EXAMPLES_FIELD_NUMBER: _builtins.int
+    RELABELLED_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the first round of the burst."""
     @_builtins.property
     def examples(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """examples are the numbers of examples that each worker has had so far, with deleted ones. Further ones are new."""
 
+    @_builtins.property
+    def relabelled(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """relabelled are the numbers of labels that each worker has corrected so far. A further correction begins a burst."""
+
     def __init__(
         self,
         *,
         round: _builtins.int = ...,
         examples: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        relabelled: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "round", b"round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "relabelled", b"relabelled", "round", b"round"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1911,7 +1945,6 @@ class RunPlanned(_message.Message):
     CHOICE_FIELD_NUMBER: _builtins.int
     CHOICE_DATA_FIELD_NUMBER: _builtins.int
     MAX_DROP_DATA_FIELD_NUMBER: _builtins.int
-    TRUSTS_TRAINING_FIELD_NUMBER: _builtins.int
     start: _builtins.str
     """start is the origin of round 0: `random`, `initial-body`, `initial`, `sums` or `shipped`."""
     rounds: _builtins.int
@@ -1927,9 +1960,7 @@ class RunPlanned(_message.Message):
     choice_data: _builtins.str
     """choice_data are the examples that choose: `validation`, `workers`, `test` or `reported`."""
     max_drop_data: _builtins.str
-    """max_drop_data are the examples on which --max-drop compares, in the same words."""
-    trusts_training: _builtins.bool
-    """trusts_training is true if the trained model is kept when these examples are too few to decide."""
+    """max_drop_data are the aggregator's examples that can refuse a model, in the same words."""
     def __init__(
         self,
         *,
@@ -1941,11 +1972,10 @@ class RunPlanned(_message.Message):
         choice: _builtins.str = ...,
         choice_data: _builtins.str = ...,
         max_drop_data: _builtins.str = ...,
-        trusts_training: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["choice", b"choice", "choice_data", b"choice_data", "max_drop_data", b"max_drop_data", "rounds", b"rounds", "start", b"start", "sums_after_training", b"sums_after_training", "sums_in_bursts", b"sums_in_bursts", "trusts_training", b"trusts_training", "validates_sums", b"validates_sums"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["choice", b"choice", "choice_data", b"choice_data", "max_drop_data", b"max_drop_data", "rounds", b"rounds", "start", b"start", "sums_after_training", b"sums_after_training", "sums_in_bursts", b"sums_in_bursts", "validates_sums", b"validates_sums"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2065,7 +2095,9 @@ Global___RefitCostReceived: _TypeAlias = RefitCostReceived  # noqa: Y015
 
 @_typing.final
 class ModelsCompared(_message.Message):
-    """ModelsCompared compares a trained model with the one that its run or burst began with, on the same examples."""
+    """ModelsCompared compares a trained model with the one that its run or burst began with, on the same examples.
+    Only stored logs have this event. It is read as a ReplacementChecked.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -2133,7 +2165,7 @@ Global___ModelsCompared: _TypeAlias = ModelsCompared  # noqa: Y015
 
 @_typing.final
 class ReplacementChecked(_message.Message):
-    """ReplacementChecked compares a model with the trained one that it would replace, on the same examples."""
+    """ReplacementChecked is a decision between a model and the trained one that it would replace."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -2147,6 +2179,11 @@ class ReplacementChecked(_message.Message):
     AFTER_FIELD_NUMBER: _builtins.int
     EXAMPLES_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
+    KNOWN_GROUPS_FIELD_NUMBER: _builtins.int
+    UNSCORED_WORKERS_FIELD_NUMBER: _builtins.int
+    DEPLOYED_FIELD_NUMBER: _builtins.int
+    ARE_TOO_FEW_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round made the later model."""
     replaces: _builtins.bool
@@ -2154,7 +2191,7 @@ class ReplacementChecked(_message.Message):
     earlier_run: _builtins.str
     """earlier_run is the run of the deployed model; empty if the earlier model is of the same run."""
     earlier_round: _builtins.int
-    """earlier_round made the earlier model."""
+    """earlier_round made the earlier model. If it is `round` of the same run, that is the head refit at a burst's start."""
     obstacle: _builtins.str
     """obstacle says why the models cannot be compared. The following fields are set only without one."""
     score: _builtins.str
@@ -2166,7 +2203,22 @@ class ReplacementChecked(_message.Message):
     examples: _builtins.int
     """examples is their number; 0 if it is not known."""
     data: _builtins.str
-    """data names the examples: `validation`, `test` or `workers`."""
+    """data names the examples that have refused the model, or else those that choose: `validation`, `test` or `workers`.
+    `old` are those by which the earlier model was accepted. `most-workers` has the workers' winsorised mean. With
+    `best-validation` and `best-test`, `before` is the score of the run's best model so far.
+    """
+    verdict: _builtins.str
+    """verdict is `better` or `not-better` if the difference is beyond chance, `undecided` if it is not, and else empty."""
+    known_groups: _builtins.bool
+    """known_groups is true if some examples are of groups that also train. The scores then say little about new groups."""
+    deployed: _builtins.str
+    """deployed names the model that the boards keep after a refusal, as RUN@ROUND; empty if they have none."""
+    are_too_few: _builtins.bool
+    """are_too_few is true if the model has scored well enough, but on too few examples to replace another run's."""
+    @_builtins.property
+    def unscored_workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """unscored_workers are the first workers of the run that have not scored both models."""
+
     def __init__(
         self,
         *,
@@ -2180,10 +2232,15 @@ class ReplacementChecked(_message.Message):
         after: _builtins.float = ...,
         examples: _builtins.int = ...,
         data: _builtins.str = ...,
+        verdict: _builtins.str = ...,
+        known_groups: _builtins.bool = ...,
+        unscored_workers: _abc.Iterable[_builtins.str] | None = ...,
+        deployed: _builtins.str = ...,
+        are_too_few: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "before", b"before", "data", b"data", "earlier_round", b"earlier_round", "earlier_run", b"earlier_run", "examples", b"examples", "obstacle", b"obstacle", "replaces", b"replaces", "round", b"round", "score", b"score"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "are_too_few", b"are_too_few", "before", b"before", "data", b"data", "deployed", b"deployed", "earlier_round", b"earlier_round", "earlier_run", b"earlier_run", "examples", b"examples", "known_groups", b"known_groups", "obstacle", b"obstacle", "replaces", b"replaces", "round", b"round", "score", b"score", "unscored_workers", b"unscored_workers", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2611,6 +2668,7 @@ class ScoresReceived(_message.Message):
     EXAMPLES_FIELD_NUMBER: _builtins.int
     METRICS_FIELD_NUMBER: _builtins.int
     PURPOSE_FIELD_NUMBER: _builtins.int
+    IS_COMPARISON_FIELD_NUMBER: _builtins.int
     SECONDS_FIELD_NUMBER: _builtins.int
     worker: _builtins.str
     """worker identifies the worker."""
@@ -2624,6 +2682,8 @@ class ScoresReceived(_message.Message):
     """purpose is empty for the round's new global model, `in-use` for the model from which the round starts, and
     `candidate` for a new model that may still be refused.
     """
+    is_comparison: _builtins.bool
+    """is_comparison is as in TaskSent."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
         """metrics are the scores by name."""
@@ -2641,11 +2701,12 @@ class ScoresReceived(_message.Message):
         examples: _builtins.int = ...,
         metrics: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
         purpose: _builtins.str = ...,
+        is_comparison: _builtins.bool = ...,
         seconds: Global___TaskSeconds | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["seconds", b"seconds"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_up", b"bytes_up", "examples", b"examples", "metrics", b"metrics", "purpose", b"purpose", "round", b"round", "seconds", b"seconds", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_up", b"bytes_up", "examples", b"examples", "is_comparison", b"is_comparison", "metrics", b"metrics", "purpose", b"purpose", "round", b"round", "seconds", b"seconds", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2726,6 +2787,7 @@ class FrozenFileSent(_message.Message):
     BYTES_DOWN_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    IS_COMPARISON_FIELD_NUMBER: _builtins.int
     worker: _builtins.str
     """worker identifies the worker."""
     sha256: _builtins.str
@@ -2736,6 +2798,8 @@ class FrozenFileSent(_message.Message):
     """offset is how much of the file the worker has now, in bytes."""
     size_bytes: _builtins.int
     """size_bytes is the size of the file."""
+    is_comparison: _builtins.bool
+    """is_comparison is as in TaskSent."""
     def __init__(
         self,
         *,
@@ -2744,10 +2808,11 @@ class FrozenFileSent(_message.Message):
         bytes_down: _builtins.int = ...,
         offset: _builtins.int = ...,
         size_bytes: _builtins.int = ...,
+        is_comparison: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_down", b"bytes_down", "offset", b"offset", "sha256", b"sha256", "size_bytes", b"size_bytes", "worker", b"worker"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_down", b"bytes_down", "is_comparison", b"is_comparison", "offset", b"offset", "sha256", b"sha256", "size_bytes", b"size_bytes", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3022,7 +3087,6 @@ class Snapshot(_message.Message):
     BURSTS_FIELD_NUMBER: _builtins.int
     PLAN_FIELD_NUMBER: _builtins.int
     SUMS_FIELD_NUMBER: _builtins.int
-    COMPARISON_FIELD_NUMBER: _builtins.int
     RENEWAL_FIELD_NUMBER: _builtins.int
     UNFINISHED_ROUND_FIELD_NUMBER: _builtins.int
     EXPECTS_NO_SCORE_FIELD_NUMBER: _builtins.int
@@ -3034,6 +3098,8 @@ class Snapshot(_message.Message):
     UNTIL_UPGRADED_FIELD_NUMBER: _builtins.int
     REPLACEMENT_FIELD_NUMBER: _builtins.int
     DEPLOYMENT_FIELD_NUMBER: _builtins.int
+    IS_GUEST_FIELD_NUMBER: _builtins.int
+    COMPARISON_BYTES_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -3094,6 +3160,10 @@ class Snapshot(_message.Message):
     """examples_changed_round is the first round of the newest change of the workers' examples; 0 if there is none."""
     until_upgraded: _builtins.bool
     """until_upgraded is that of the RunPaused for which the run waits."""
+    is_guest: _builtins.bool
+    """is_guest is that of RunSubmitted."""
+    comparison_bytes: _builtins.int
+    """comparison_bytes is the size of all messages that have only compared models, measured. No round includes it."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -3197,10 +3267,6 @@ class Snapshot(_message.Message):
         """sums is the outcome of the newest sums that have set the model, or else that of round 0."""
 
     @_builtins.property
-    def comparison(self) -> Global___ModelsCompared:
-        """comparison is the newest comparison with the start of the run or a burst."""
-
-    @_builtins.property
     def renewal(self) -> Global___SumsFinished:
         """renewal is the outcome of the newest attempt at sums after round 0."""
 
@@ -3282,7 +3348,6 @@ class Snapshot(_message.Message):
         bursts: _abc.Iterable[Global___BurstScores] | None = ...,
         plan: Global___RunPlanned | None = ...,
         sums: Global___SumsFinished | None = ...,
-        comparison: Global___ModelsCompared | None = ...,
         renewal: Global___SumsFinished | None = ...,
         unfinished_round: _builtins.int = ...,
         expects_no_score: _builtins.bool = ...,
@@ -3294,10 +3359,12 @@ class Snapshot(_message.Message):
         until_upgraded: _builtins.bool = ...,
         replacement: Global___ReplacementChecked | None = ...,
         deployment: Global___ReplacementChecked | None = ...,
+        is_guest: _builtins.bool = ...,
+        comparison_bytes: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "comparison", b"comparison", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison", b"comparison", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison_bytes", b"comparison_bytes", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "is_guest", b"is_guest", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

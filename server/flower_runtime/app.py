@@ -66,7 +66,7 @@ def new_run(
     setup = RunSetup(test_data=run_spec.data in tests, has_strategy_object=has_strategy_object)
     submitted = prepare_submission(run_spec, folder.parent, setup, is_local=True)
     run = Run(folder, tests)
-    submitted.run_id = run.run_id
+    submitted.run_id, submitted.is_guest = run.run_id, True
     run.log.emit(submitted)
     return run
 

@@ -20,7 +20,7 @@ from neurofed.v1 import monitor_pb2
 from neurofed.version import __version__
 from server.flower_runtime.frozen_files import FrozenFileSender
 from server.flower_runtime.node_names import NodeNames
-from server.rounds.grid import BaseGrid, create_received_event, read_round
+from server.rounds.grid import BaseGrid, create_received_event, is_comparison, read_round
 
 
 class ObservedGrid(BaseGrid):
@@ -124,6 +124,7 @@ class ObservedGrid(BaseGrid):
                     round=read_round(message),
                     kind=message.metadata.message_type,
                     bytes_down=self._count_bytes(message),
+                    is_comparison=is_comparison(message),
                 )
             )
         requests = {message.metadata.dst_node_id: message for message in messages}

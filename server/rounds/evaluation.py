@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
-from types import TracebackType
+from types import MappingProxyType, TracebackType
 from typing import Any, NamedTuple, Self, TypeVar
 
 from flwr.app import ArrayRecord
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics
+from neurofed.scoring.bursts import NEW, OLD
 from neurofed.scoring.paired import unpack_pairs
 from neurofed.scoring.score_counts import pack_counts, unpack_counts
 from neurofed.scoring.scores import Evaluation, combine
@@ -41,7 +42,6 @@ class GlobalModel:
         arrays: the tensors that travel in each round.
         unsent: the other tensors: constants, and the initial values of personal parts.
         entries: what a task's configuration needs, so that the worker finds the constants.
-        is_shown: whether its test also makes the samples for the page.
         is_finished: false while it awaits its last sums.
         other_code: the digest of the user's package that has trained it, if the run now has another version. The run
             cannot compute such a model's own answers, so it reports no scores of it.
@@ -51,7 +51,6 @@ class GlobalModel:
     arrays: ArrayRecord
     unsent: Model = field(default_factory=dict)
     entries: Mapping[str, str] = field(default_factory=dict)
-    is_shown: bool = True
     is_finished: bool = True
     other_code: str = ""
 
@@ -59,6 +58,11 @@ class GlobalModel:
     def task_entries(self) -> dict[str, str]:
         """What the configuration of each task with this model has."""
         return {**self.entries, **({OTHER_CODE: self.other_code} if self.other_code else {})}
+
+    @property
+    def identity(self) -> Hashable:
+        """Equal for models that share their tensors. It holds only while this model exists."""
+        return id(self.arrays), tuple(self.entries.items())
 
     @property
     def whole(self) -> Model:
@@ -77,6 +81,8 @@ class Evaluator:
         emit: writes an event to the run's log.
         thread: does the evaluations.
         validate: as `test`, on the validation data. Each model gets these scores too, as `validation/NAME`.
+        show: publishes the samples of a model for the page.
+        test_examples: their number, if the scores do not tell it.
     """
 
     def __init__(
@@ -85,12 +91,17 @@ class Evaluator:
         emit: Callable[[Payload], object],
         thread: BackgroundThread,
         validate: Callable[[GlobalModel], WorkerScores] | None = None,
+        *,
+        show: Callable[[GlobalModel], None] = lambda _model: None,
+        test_examples: int = 1,
     ) -> None:
         self._test = test
         self._emit = emit
         self.thread = thread
         self._validate = validate
-        self._scores: dict[tuple[int, bool], Scores] = {}
+        self._show = show
+        self._test_examples = test_examples
+        self._scored: list[_ScoredModel] = []
 
     @property
     def has_test_data(self) -> bool:
@@ -102,28 +113,20 @@ class Evaluator:
         """Whether there is a second set of examples for that."""
         return self._validate is not None
 
-    def score(self, model: GlobalModel) -> Scores:
+    def score(self, model: GlobalModel, *, shows_samples: bool = False) -> Scores:
         """Wait for the scores of a model. They are empty without test data."""
-        return self.thread.submit(lambda: self._score_once(model)).result()
+        return self.thread.submit(lambda: self._report(model, shows_samples=shows_samples)).result()
 
-    def score_for_choice(self, model: GlobalModel, *, on_validation_data: bool) -> WorkerScores:
-        """Wait for the scores of a model that the run may not keep. An unknown number of examples is given as 1."""
-
-        def work() -> WorkerScores:
-            if on_validation_data:
-                return self._validate(model) if self._validate else WorkerScores(1, {})
-            scores = self._test(replace(model, is_shown=False)) if self._test else {}
-            if counts := _get_counts(scores):
-                return WorkerScores(counts.examples, scores)
-            by_example = scores.by_example if isinstance(scores, Evaluation) else {}
-            return WorkerScores(max([1, *map(len, by_example.values())]), scores)
-
-        return self.thread.submit(work).result()
+    def score_for_choice(self, model: GlobalModel, *, on_validation_data: bool) -> NodeScores:
+        """Wait for the scores of a model on one set, as those of one node. An unknown number of examples is 1."""
+        scored = self.thread.submit(lambda: self._score_once(model)).result()
+        found = scored.validation if on_validation_data else scored.test
+        return {0: found} if found.scores else {}
 
     def show_samples(self, model: GlobalModel) -> None:
-        """Test an earlier model again, so that the page and the report have its samples."""
+        """Let the page and the report have the samples of an earlier model again."""
         if self._test and not model.other_code:
-            self.thread.submit(partial(self._test, model)).result()
+            self.thread.submit(partial(self._show, model)).result()
 
     def publish(self, model: GlobalModel, round_s: float) -> None:
         """Score a model and write the scores to the log, without waiting. `round_s` is the duration of its round."""
@@ -135,7 +138,7 @@ class Evaluator:
 
         def work() -> None:
             began_s = time.monotonic()
-            scores = self._score_once(model)
+            scores = self._report(model, shows_samples=True)
             evaluation_s = time.monotonic() - began_s
             wall_s = round_s if model.round_number else evaluation_s
             emit(scores, wall_s, evaluation_s)
@@ -145,18 +148,32 @@ class Evaluator:
         elif model.round_number:  # the event also ends the round in every view
             emit({}, round_s, 0.0)
 
-    def _score_once(self, model: GlobalModel) -> Scores:
-        """The scores of the two models that were asked for last are kept: the current one, and a candidate."""
-        key = model.round_number, model.is_finished
-        scores = self._scores.pop(key, None)
-        if scores is None:
+    def _report(self, model: GlobalModel, *, shows_samples: bool) -> Scores:
+        _, test, validation = self._score_once(model)
+        if shows_samples and self._test:
+            self._show(model)
+        named = {f"{metrics.VALIDATION}/{name}": score for name, score in validation.scores.items() if "/" not in name}
+        return Evaluation({**test.scores, **named}, _get_counts(test.scores)) if named else test.scores
+
+    def _score_once(self, model: GlobalModel) -> _ScoredModel:
+        """The scores of the two models that were asked for last are kept: the current one, and a challenger."""
+        key = model.identity, model.round_number
+        scored = next((one for one in self._scored if (one.model.identity, one.model.round_number) == key), None)
+        if scored is None:
             scores = self._test(model) if self._test else {}
-            if self._validate:
-                found = self._validate(model).scores
-                named = {f"{metrics.VALIDATION}/{name}": score for name, score in found.items() if "/" not in name}
-                scores = Evaluation({**scores, **named}, _get_counts(scores))
-        self._scores = dict([*self._scores.items(), (key, scores)][-2:])
-        return scores
+            validation = self._validate(model) if self._validate else WorkerScores(1, {})
+            scored = _ScoredModel(
+                model, WorkerScores(_count_examples(scores) or self._test_examples, scores), validation
+            )
+        self._scored = [*(one for one in self._scored if one is not scored), scored][-2:]
+        return scored
+
+
+def _count_examples(scores: Scores) -> int:
+    """0 if the scores do not tell."""
+    if counts := _get_counts(scores):
+        return counts.examples
+    return max(map(len, scores.by_example.values()), default=0) if isinstance(scores, Evaluation) else 0
 
 
 def create_evaluated_event(
@@ -185,11 +202,25 @@ def _get_counts(scores: Scores) -> ClassifierScores | None:
     return scores.scores if isinstance(scores, Evaluation) else None
 
 
+class GroupScore(NamedTuple):
+    """The main score on the old or on the new held-out examples. Their number is 1 if it is hidden."""
+
+    examples: int
+    value: float
+
+
 class WorkerScores(NamedTuple):
-    """A worker's number of held-out examples, and its scores by name."""
+    """A worker's number of held-out examples, its scores by name, and its main score by group of examples."""
 
     examples: int
     scores: Scores
+    groups: Mapping[str, GroupScore] = MappingProxyType({})
+
+
+class _ScoredModel(NamedTuple):
+    model: GlobalModel
+    test: WorkerScores
+    validation: WorkerScores
 
 
 NodeScores = Mapping[int, WorkerScores]
@@ -222,12 +253,40 @@ def read_scores(reported: Mapping[str, Any], classes: Sequence[str] = ()) -> Wor
     sums = reported.get(metrics.SUMS)
     cells = reported.get(metrics.CONFUSION, [])
     paired = unpack_pairs(reported, examples)
+    groups = _read_groups(filter_scores(reported), examples)
     if not isinstance(sums, list) or not isinstance(cells, list):
-        return WorkerScores(examples, Evaluation(scores, paired=paired))
+        return WorkerScores(examples, Evaluation(scores, paired=paired), groups)
     counts = unpack_counts(sums, cells, scores.get(metrics.BALANCED_ACCURACY, math.nan), classes)
     if counts.examples != examples:
         raise ValueError(f"the counts are of {counts.examples} examples, not of {examples}")
-    return WorkerScores(examples, Evaluation(scores, counts, paired=paired))
+    return WorkerScores(examples, Evaluation(scores, counts, paired=paired), groups)
+
+
+def _read_groups(reported: Scores, examples: int) -> dict[str, GroupScore]:
+    parts = metrics.parts(reported, metrics.BURST)
+    sizes = {group: parts.get(f"{group}/examples", 1) for group in (OLD, NEW) if group in parts}
+    return {group: GroupScore(int(size), parts[group]) for group, size in sizes.items() if 1 <= size <= examples}
+
+
+def combine_group(workers: Iterable[WorkerScores], group: str) -> GroupScore | None:
+    """The score on all workers' examples of a group. None if they have none."""
+    found = [worker.groups[group] for worker in workers if group in worker.groups]
+    examples = sum(one.examples for one in found)
+    return GroupScore(examples, math.fsum(n * value for n, value in found) / examples) if found else None
+
+
+def pack_groups(workers: Collection[WorkerScores]) -> dict[str, float]:
+    """The metrics with which one worker would report the groups of all these workers."""
+    packed: dict[str, float] = {}
+    for group in (OLD, NEW):
+        if total := combine_group(workers, group):
+            packed |= {f"{metrics.BURST}/{group}": total.value, f"{metrics.BURST}/{group}/examples": total.examples}
+    return packed
+
+
+def omit_known_groups(scores: NodeScores) -> NodeScores:
+    """The scores that may be shown. Those on examples of groups that also train may only choose a model."""
+    return {node: one for node, one in scores.items() if metrics.KNOWN_GROUPS not in one.scores}
 
 
 def combine_scores(workers: Iterable[WorkerScores]) -> Evaluation:
@@ -239,12 +298,12 @@ def combine_scores(workers: Iterable[WorkerScores]) -> Evaluation:
     highest value. The result does not depend on the order of the workers.
     """
     workers = sorted(workers, key=lambda worker: (worker.examples, sorted(worker.scores.items())))
-    sent = [counts for _, scores in workers if (counts := _get_counts(scores))]
+    sent = [counts for _, scores, _ in workers if (counts := _get_counts(scores))]
     total = combine(sent) if len(sent) == len(workers) else None  # else it would be of other examples than the means
     means = {}
     ranges = {}
-    for name in sorted({name for _, scores in workers for name in scores}):
-        known = [(examples, scores[name]) for examples, scores in workers if name in scores]
+    for name in sorted({name for _, scores, _ in workers for name in scores}):
+        known = [(examples, scores[name]) for examples, scores, _ in workers if name in scores]
         means[name] = math.fsum(n * score for n, score in known) / sum(n for n, _ in known)
         if total and name == metrics.BALANCED_ACCURACY:
             means[name] = total.balanced_accuracy
@@ -254,12 +313,6 @@ def combine_scores(workers: Iterable[WorkerScores]) -> Evaluation:
         ranges[f"{metrics.WORKERS}/{name}/least"] = min(score for _, score in known)
         ranges[f"{metrics.WORKERS}/{name}/most"] = max(score for _, score in known)
     return Evaluation({**means, **ranges}, total)
-
-
-def have_same_examples(first: Scores, second: Scores) -> bool:
-    """Whether two evaluations are of equally many examples, as far as that is known."""
-    counts = [_get_counts(scores) for scores in (first, second)]
-    return len({one.examples for one in counts if one}) <= 1
 
 
 def combine_common_scores(

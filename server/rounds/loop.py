@@ -119,9 +119,7 @@ class RoundLoop:
         context = self.context
         needs_scores = not self._saved_round and context.scorer.published_round < 0 and not self._model.other_code
         if needs_scores and context.plan.has_trained_start and context.run.data and self.strategy.workers_evaluate:
-            scores = context.scorer.report_first(self._model)
-            for stage in self.stages:
-                stage.after_first_scores(self._model, scores)
+            context.scorer.report_first(self._model)
         context.scorer.publish(self._saved_round, self._model, 0.0)
 
     def _repeat_end(self) -> None:

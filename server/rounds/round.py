@@ -34,11 +34,11 @@ class Round:
         start: the model that the workers train.
         trained: the aggregate of their updates; None before that, and if an earlier process has trained the round.
         fallback: the model that the run keeps if it refuses `model`.
-        fallback_scores: the workers' scores of it; None if they were not asked.
+        worker_scores: the workers' scores of `model`, if a comparison has them already.
         refusal: why the run refuses `model`.
         refused_scores: the scores that have led to the refusal.
         is_undone: whether `model` is the start of the cycle again.
-        history: all models that `model` has been.
+        history: the models of the round. The last one is `model`.
     """
 
     def __init__(self, run: RunSpec, plan: RunPlan, number: int, previous: GlobalModel) -> None:
@@ -50,7 +50,7 @@ class Round:
         self.config: dict[str, Any] = {}
         self.previous = self.start = self.fallback = previous
         self.trained: GlobalModel | None = None
-        self.fallback_scores: NodeScores | None = None
+        self.worker_scores: NodeScores = {}
         self.refusal: Refusal = ""
         self.refused_scores: Scores = {}
         self.is_undone = False
@@ -79,6 +79,11 @@ class Round:
         """Continue with the aggregate of the workers' updates."""
         self.trained = replace(self.start, round_number=self.number, arrays=arrays, is_finished=True, other_code="")
         self.model = self.trained
+
+    def refuse(self, scores: Scores) -> None:
+        """Keep the fallback, because `model` is worse. It has these scores, unless a refusal has named some."""
+        self.refusal = "worse"
+        self.refused_scores = self.refused_scores or scores
 
     def make_last(self) -> None:
         """End the run after this round. Call it in `Stage.before_training`, so that all stages know it in time."""

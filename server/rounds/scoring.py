@@ -10,11 +10,12 @@ from flwr.app import ConfigRecord
 from flwr.serverapp import Grid
 from google.protobuf.message import Message as Payload
 
+from neurofed.options.compatibility import is_masked
 from neurofed.options.spec import get_round_timeout_s
 from neurofed.options.standing import find_burst_start, is_standing
-from neurofed.transport.record_names import BURST_ROUND, CANDIDATE, IN_USE, MODEL_ROUND, PURPOSE
+from neurofed.transport.record_names import BURST_ROUND, CANDIDATE, MODEL_ROUND, PURPOSE
 from neurofed.v1.control_pb2 import RunSpec
-from neurofed.v1.monitor_pb2 import ModelEvaluated, RunNoted
+from neurofed.v1.monitor_pb2 import ModelEvaluated, RunNoted, ScoresReceived
 from server.rounds.evaluation import (
     MIN_WAIT_S,
     Evaluator,
@@ -23,8 +24,9 @@ from server.rounds.evaluation import (
     Scores,
     combine_scores,
     create_evaluated_event,
-    have_same_examples,
     merge_scores,
+    omit_known_groups,
+    pack_groups,
 )
 from server.rounds.round import Round
 from server.rounds.strategy import RuleStrategy
@@ -82,39 +84,42 @@ class Scorer:
         config = {**config, PURPOSE: CANDIDATE, MODEL_ROUND: model.round_number}
         return self._strategy.score_at_workers(round_number, model.arrays, config, self._grid, is_foreign=True)
 
-    def score_fallback(self, current: Round) -> NodeScores:
-        """The workers' scores of a round's fallback. They are asked only once."""
-        if current.fallback_scores is None:
-            current.fallback_scores = self.score_at_workers(current.number, current.fallback, IN_USE)
-        return current.fallback_scores
-
     # -- scores for the log
 
-    def report_first(self, model: GlobalModel) -> Scores:
-        """Score round 0 everywhere. Returns the workers' scores."""
-        event, workers = self._score_everywhere(model, time.monotonic(), get_round_timeout_s(self._run))
-        self._report(event)
-        return workers
+    def report_first(self, model: GlobalModel) -> None:
+        """Score round 0 everywhere."""
+        self._report(self._score_everywhere(model, time.monotonic(), get_round_timeout_s(self._run)))
 
     def report_round(self, current: Round) -> None:
         """Log the scores that cannot wait. Those of the workers cannot, because they do not score while they train."""
         model = current.model
         if current.refusal:
             scores = self.evaluator.score(model) or current.refused_scores
-            event = _describe(model, scores, current.elapsed_s, 0.0, refused=True)
-            self._report(_add_drift(event, current, scores))
-            older = current.fallback.round_number
-            text = f"its model is {current.refusal}, so the run continues from that of round {older}"
-            self._emit(RunNoted(text=f"round {current.number}: {text}"))
+            self._report(_describe(model, scores, current.elapsed_s, 0.0, refused=True))
+        elif current.worker_scores and not model.other_code:
+            self._report_compared(current)
         elif self._strategy.workers_evaluate and not model.other_code:
-            event, workers = self._score_everywhere(model, current.began_s, max(MIN_WAIT_S, current.elapsed_s))
-            self._report(_add_drift(event, current, workers or self.evaluator.score(model)))
+            self._report(self._score_everywhere(model, current.began_s, max(MIN_WAIT_S, current.elapsed_s)))
+        if current.refusal == "unfinished":
+            text = f"its model is unfinished, so the run continues from that of round {current.fallback.round_number}"
+            self._emit(RunNoted(text=f"round {current.number}: {text}"))
+
+    def _report_compared(self, current: Round) -> None:
+        """Log the scores of a comparison as those of the round, so that no worker scores its model twice."""
+        shown = omit_known_groups(current.worker_scores)
+        for node, one in shown.items():
+            reported = {**one.scores, **({} if is_masked(self._run) else pack_groups([one]))}
+            worker = self.name_worker(node)
+            self._emit(ScoresReceived(worker=worker, round=current.number, examples=one.examples, metrics=reported))
+        test = self.evaluator.score(current.model, shows_samples=True)
+        scores = merge_scores(combine_scores(shown.values()), test)
+        self._report(_describe(current.model, scores, current.elapsed_s, 0.0))
 
     def report_at_stop(self, model: GlobalModel) -> None:
         """Score a model that was finished after its round."""
         asks_workers = self._strategy.workers_evaluate
         by_node = self.score_at_workers(model.round_number, model, CANDIDATE) if asks_workers else {}
-        scores = merge_scores(combine_scores(by_node.values()), self.evaluator.score(model))
+        scores = merge_scores(combine_scores(by_node.values()), self.evaluator.score(model, shows_samples=True))
         self._report(_describe(model, scores, 0.0, 0.0))
 
     def publish(self, round_number: int, model: GlobalModel, round_s: float) -> None:
@@ -122,16 +127,16 @@ class Scorer:
         if self.published_round < round_number == model.round_number:
             self.evaluator.publish(model, round_s)
 
-    def _score_everywhere(self, model: GlobalModel, began_s: float, limit_s: float) -> tuple[ModelEvaluated, Scores]:
-        """The event with the scores on the test data and the workers' scores, and the latter alone."""
+    def _score_everywhere(self, model: GlobalModel, began_s: float, limit_s: float) -> ModelEvaluated:
+        """The event with the scores on the test data and the workers' scores."""
         round_number = model.round_number
         evaluating_s = time.monotonic()
         config = ConfigRecord(self._create_config(round_number, model))
         tasks = self._strategy.configure_evaluate(round_number, model.arrays, config, self._grid)
         workers = self._strategy.collect_scores(round_number, self._grid.send_and_receive(tasks, timeout=limit_s))
-        scores = merge_scores(workers, self.evaluator.score(model))
+        scores = merge_scores(workers, self.evaluator.score(model, shows_samples=True))
         now_s = time.monotonic()
-        return _describe(model, scores, now_s - began_s, now_s - evaluating_s), workers
+        return _describe(model, scores, now_s - began_s, now_s - evaluating_s)
 
     def _create_config(self, round_number: int, model: GlobalModel) -> dict[str, Any]:
         cycle = {BURST_ROUND: find_burst_start(self._run, round_number)} if is_standing(self._run) else {}
@@ -147,14 +152,4 @@ def _describe(
 ) -> ModelEvaluated:
     event = create_evaluated_event(model.round_number, scores, wall_s, evaluation_s, refused=refused)
     event.unfinished = not model.is_finished
-    return event
-
-
-def _add_drift(event: ModelEvaluated, current: Round, scores: Scores) -> ModelEvaluated:
-    """The first round of a later cycle also has the earlier model's scores on today's examples."""
-    earlier = combine_scores((current.fallback_scores or {}).values())
-    follows_cycle = current.begins_cycle and current.number > 1
-    if follows_cycle and not current.fallback.other_code and have_same_examples(earlier, scores):
-        event.earlier_round = current.fallback.round_number
-        event.earlier_metrics.update({name: score for name, score in earlier.items() if "/" not in name})
     return event

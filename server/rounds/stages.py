@@ -12,7 +12,7 @@ from neurofed.options.plan import RunPlan
 from neurofed.options.standing import find_burst_start, is_standing
 from neurofed.v1.control_pb2 import RunSpec
 from server.rounds.checkpoint import Checkpoint
-from server.rounds.evaluation import GlobalModel, Scores
+from server.rounds.evaluation import GlobalModel
 from server.rounds.model_parts import ModelParts
 from server.rounds.round import Round
 from server.rounds.scoring import Scorer
@@ -67,9 +67,6 @@ class Stage:
 
     def start_at(self, checkpoint: Checkpoint) -> None:
         """The run begins, or continues after this checkpoint."""
-
-    def after_first_scores(self, model: GlobalModel, workers: Scores) -> None:
-        """The workers have scored round 0, because it is a trained model."""
 
     def before_training(self, current: Round) -> None:
         """A round begins. The stage may replace the model that the workers will train."""

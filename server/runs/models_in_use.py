@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import Final
 
 from neurofed.errors import CheckpointError, DataError, NeuroFedError, RunNotFoundError, StorageError
-from neurofed.events.log import fold_beginning
+from neurofed.events.log import summarize_log
 from neurofed.events.summary import is_over
 from neurofed.options.plan import read_plan
 from neurofed.options.standing import is_standing
+from neurofed.report.decision import is_undeployed
 from neurofed.report.in_use import describe_missing
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1.control_pb2 import ModelInUse, RunEntry, RunSpec
@@ -29,6 +30,7 @@ from server.models.usage import open_checkpoints
 from server.models.versions import load_version, load_versions, require_version
 from server.planning import is_trained
 from server.rounds.checkpoint import Checkpoint
+from server.runs.ownership import is_guest_run
 
 _LOG = logging.getLogger(__name__)
 _KEEP_RUNS: Final = 50
@@ -62,10 +64,15 @@ class ModelsInUse:
         with self._lock:
             return dict(self._choices)
 
+    def name_model(self, data: str) -> str:
+        """The deployed model of a data name as `RUN@ROUND`; empty if there is none."""
+        model = self.list_models().get(data) if self._is_stored else None
+        return f"{model.run_id}@{model.round_number}" if model else ""
+
     def follows(self, run: Snapshot) -> bool:
         """Whether boards may predict with the models in the tasks of a run."""
         plan = read_plan(run)
-        if plan.holds_back_models(run.spec) or plan.awaits_sums(run.spec):
+        if plan.guards_model(run.spec) or plan.holds_back_models(run.spec) or plan.awaits_sums(run.spec):
             return False
         choice = self._choices.get(run.spec.data)
         return choice is None or (choice.pinned is None and choice.followed.is_of(run))
@@ -101,7 +108,7 @@ class ModelsInUse:
         with self._lock:
             choice = self._choices.get(data)
             if choice is None:
-                may_replace = bool(model_round) or plan.has_trained_start
+                may_replace = (bool(model_round) or plan.has_trained_start) and not is_undeployed(run, model_round)
             else:
                 may_replace = choice.followed.is_of(run) or self._takes_over(run, last_round, model_round, choice)
             if may_replace:
@@ -168,7 +175,7 @@ class ModelsInUse:
             self._change(data, replace(self._choices[data], pinned=None))
 
     def forget(self, run_id: str) -> None:
-        """Let the boards follow another run in place of one that has been deleted. It must have no pin."""
+        """Forget a deleted run, which must have no pin. No other model is deployed in place of its own."""
         with self._lock:
             for data, choice in list(self._choices.items()):
                 runs = tuple(name for name in choice.runs if name != run_id)
@@ -178,7 +185,6 @@ class ModelsInUse:
                     self._choices[data] = DataChoice(choice.pinned, pinned=choice.pinned, runs=runs)
                 else:
                     del self._choices[data]
-                    self._choose_from_runs()
             self.save_or_warn()
 
     def _propose(self, run: Snapshot, candidate: RunModel) -> None:
@@ -194,7 +200,8 @@ class ModelsInUse:
     def _takes_over(self, run: Snapshot, last_round: int, model_round: int, choice: DataChoice) -> bool:
         """Whether a run replaces the one that the boards follow. Only a missing model needs no comparison."""
         if self._find_run(choice.followed) is None:
-            return _is_ready(run.spec, last_round) and _is_own_model(run, model_round)
+            is_candidate = _is_own_model(run, model_round) and not is_undeployed(run, model_round)
+            return _is_ready(run.spec, last_round) and is_candidate
         rival = self.find_rival(run, model_round)
         return rival is not None and _is_compared(run, model_round, rival) and run.deployment.replaces
 
@@ -235,9 +242,8 @@ class ModelsInUse:
         if stored:
             self._saved = None  # the file or its copy may need a repair
             self._check_choices()
-        else:
-            self._choose_from_runs()
         if stored is None:
+            self._choose_from_runs()
             self._restore_pins()
         self.save_or_warn()
 
@@ -246,44 +252,55 @@ class ModelsInUse:
         for data, choice in self.get_choices().items():
             if self._find_run(choice.model) is None:
                 _LOG.warning("%s: %s", _format_data(data), describe_missing(choice.model.run_id))
-            run = self._read_beginning(choice.followed.run_id) if self._find_run(choice.followed) else None
+            run = self._read_run(choice.followed.run_id) if self._find_run(choice.followed) else None
             newest = self._read_newest(run.run_id) if run else None
-            if run and newest and not read_plan(run).holds_back(run.spec, newest.round_number):
+            if run and newest and not _awaits_decision(run, newest):
                 self._propose(run, replace(choice.followed, round_number=newest.model_round))
 
     def _restore_pins(self) -> None:
         """Without stored choices, the pinned checkpoints tell what was pinned."""
         for entry in self._list_runs():
             pinned_round = open_checkpoints(self._folder / entry.run_id).find_pinned_round()
-            if pinned_round is not None and (run := self._read_beginning(entry.run_id)):
+            if pinned_round is not None and (run := self._read_run(entry.run_id)):
                 model = RunModel(run.run_id, run.started_unix_s, pinned_round)
                 choice = self._choices.get(run.spec.data) or _follow(None, run, model)
                 self._choices[run.spec.data] = replace(_add_run(choice, run.run_id), pinned=model)
 
-    def _read_beginning(self, run_id: str) -> Snapshot | None:
+    def _read_run(self, run_id: str) -> Snapshot | None:
         try:
-            return fold_beginning(self._folder / run_id / EVENTS_FILE)
+            return summarize_log(self._folder / run_id / EVENTS_FILE)
         except (NeuroFedError, FileNotFoundError):  # the list of runs has logged the reason
             return None
 
     def _choose_from_runs(self) -> None:
-        """Choose without a stored choice: the newest standing run, else the newest finished run, else any."""
+        """Choose without a stored choice: the newest standing run, else the newest finished run, else any.
+
+        A guest's model and a refused one are left out.
+        """
         ranked: dict[str, list[tuple[tuple[bool, bool], Snapshot]]] = {}
         for entry in self._list_runs():
-            run = self._read_beginning(entry.run_id)
-            if run and run.spec.data not in self._choices and (entry.round or run.HasField("hand_over")):
+            run = self._read_run(entry.run_id)
+            if run and (entry.round or run.HasField("hand_over")) and not is_guest_run(self._folder / run.run_id, run):
                 is_ready = _is_ready(run.spec, entry.round)
                 rank = is_ready and is_standing(run.spec) and not is_over(entry.state), is_ready
                 ranked.setdefault(run.spec.data, []).append((rank, run))
         for data, runs in ranked.items():
             for _, run in sorted(runs, key=lambda pair: pair[0])[::-1]:  # of equal ones, the last submitted
-                if (newest := self._read_newest(run.run_id)) and (
-                    newest.model_round or (is_trained(run, newest) and not run.spec.initial)
-                ):
+                if model := self._find_accepted(run):
                     names = tuple(run.run_id for _, run in runs[-_KEEP_RUNS:])
-                    self._choices[data] = replace(_follow(None, run, _require_trained(run, newest)), runs=names)
+                    self._choices[data] = replace(_follow(None, run, model), runs=names)
                     _LOG.info("%s: no choice was stored, so the workers follow run %s", _format_data(data), run.run_id)
                     break
+
+    def _find_accepted(self, run: Snapshot) -> RunModel | None:
+        """The newest model that a run has made and accepted. None if its last comparison with the boards' was lost."""
+        saved = self._read_newest(run.run_id)
+        if saved and _awaits_decision(run, saved):
+            saved = open_checkpoints(self._folder / run.run_id).load_fallback()
+        if saved is None or is_undeployed(run, run.deployment.round):
+            return None
+        is_own = saved.model_round or (is_trained(run, saved) and not run.spec.initial)
+        return _require_trained(run, saved) if is_own else None
 
     def _read_newest(self, run_id: str) -> Checkpoint | None:
         try:
@@ -328,6 +345,13 @@ def _describe_choice(data: str, choice: DataChoice) -> str:
 def _is_own_model(run: Snapshot, model_round: int) -> bool:
     """Whether a run has made this model. That of `--initial` is another run's."""
     return model_round > 0 or read_plan(run).start in ("sums", "shipped")
+
+
+def _awaits_decision(run: Snapshot, saved: Checkpoint) -> bool:
+    """Whether a run may still refuse the model of its newest checkpoint."""
+    plan = read_plan(run)
+    awaits_end = plan.choice == "compared" and plan.chooses_final_model(run.spec) and not run.HasField("hand_over")
+    return awaits_end or plan.holds_back(run.spec, saved.round_number)
 
 
 def _is_compared(run: Snapshot, model_round: int, rival: RunModel) -> bool:

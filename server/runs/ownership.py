@@ -15,8 +15,15 @@ from pathlib import Path
 
 from neurofed.errors import RunStateError
 from neurofed.storage.files import convert_write_errors, make_folder
+from neurofed.storage.run_folder import SIMULATION_FILE, STATE_FOLDER
+from neurofed.v1.monitor_pb2 import Snapshot
 
 _RETRY_S = 0.05
+
+
+def is_guest_run(folder: Path, run: Snapshot) -> bool:
+    """Whether a run is not the aggregator's. Up to version 0.10, only the files in its folder tell."""
+    return run.is_guest or (folder / SIMULATION_FILE).exists() or (folder / STATE_FOLDER).exists()
 
 
 @contextlib.contextmanager

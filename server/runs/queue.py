@@ -24,11 +24,12 @@ from neurofed.errors import (
     RunStateError,
     StoppedError,
 )
-from neurofed.events.log import read_events
+from neurofed.events.log import fold_beginning, read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup
 from neurofed.options.standing import format_wait_condition, is_standing
+from neurofed.report.decision import describe_refused_model
 from neurofed.storage.folders import reserve_run_id
 from neurofed.storage.run_folder import EVENTS_FILE
 from neurofed.v1 import monitor_pb2
@@ -44,7 +45,7 @@ from server.runs.health import StandingRunHealth
 from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
 from server.runs.models_in_use import ModelsInUse
-from server.runs.ownership import borrow_folder
+from server.runs.ownership import borrow_folder, is_guest_run
 from server.runs.run import Run
 from server.runs.shown_models import ShownModels
 from server.runs.submission import prepare_submission
@@ -141,7 +142,7 @@ class RunManager:
             if _has_events(self._folder / run_id / EVENTS_FILE):
                 raise ConfigError(f"a run named {run_id!r} already exists; choose another name, or resume that run")
             run = self._open(run_id)
-            submitted.run_id = run_id
+            submitted.run_id, submitted.is_guest = run_id, self._single_run
             try:
                 run.log.emit(submitted)
             except NeuroFedError:
@@ -183,13 +184,16 @@ class RunManager:
                 self._changed.notify_all()
 
     def recover(self) -> None:
-        """Continue the unfinished runs of an earlier aggregator. Paused runs stay paused."""
+        """Continue the unfinished runs of an earlier aggregator. Paused runs stay paused, and so do a guest's."""
         with self._changed:
             for row in self._store.rows():
                 run_id = row.entry.run_id
                 if run_id in self._runs or is_over(row.entry.state):
                     continue
                 try:
+                    folder = self._folder / run_id
+                    if not self._single_run and is_guest_run(folder, fold_beginning(folder / EVENTS_FILE)):
+                        continue
                     run = self._open(run_id)
                     if run.log.state != RunState.RUN_STATE_PAUSED:
                         run.resume_after_restart()
@@ -223,6 +227,8 @@ class RunManager:
                 run.stop()
             elif not run.log.closed:
                 self._finish_untrained(run)
+            elif not run.finished and run_id not in self._runs:  # a guest that was killed
+                self._finish_untrained(self._open(run_id))
 
     def delete(self, run_id: str) -> None:
         """Delete a run that has ended, with its models and its report.
@@ -276,6 +282,7 @@ class RunManager:
             with contextlib.suppress(CheckpointError):  # the boards do not go back to an untrained model
                 self._in_use.follow(run.recent_snapshot)
             self._changed.notify_all()
+        self._announce_ended()
 
     def choose_model(self, run_id: str, pinned_round: int | None = None) -> None:
         """Let the boards follow a run, or pin its model of a round. The run does not change, and may be training.
@@ -393,6 +400,7 @@ class RunManager:
                 self._in_use.observe(recent, recent.spec.rounds, event.replacement_checked.round)
 
         run.find_rival = lambda model_round: self._in_use.find_rival(run.recent_snapshot, model_round)
+        run.name_deployed = lambda: self._in_use.name_model(run.recent_snapshot.spec.data)
         run.log.subscribe(index)
         run.take_over()
         return run
@@ -409,7 +417,14 @@ class RunManager:
     def _announce_ended(self) -> None:
         if not self._single_run:  # the workers of a single run keep their state in its folder
             with self._changed:
-                self._fleet.announce_ended(self._gone.list_ended(self.entries()))
+                ended = self._gone.list_ended(self.entries())
+                ended.refused_cycles.update(self._list_refused_cycles())
+                self._fleet.announce_ended(ended)
+
+    def _list_refused_cycles(self) -> dict[str, str]:
+        """Why a continual run has refused its last cycle, by the name of its data."""
+        runs = (run.recent_snapshot for run in self._runs.values() if not run.finished)
+        return {run.spec.data: text for run in runs if is_standing(run.spec) and (text := describe_refused_model(run))}
 
     def _require_owner(self) -> None:
         if self._single_run:
@@ -441,8 +456,7 @@ class RunManager:
                 self._changed.notify_all()
                 if run.stop_came_too_late and not run.log.closed:
                     self._finish_untrained(run)
-                if run.finished:
-                    self._announce_ended()
+                self._announce_ended()
 
     def _await_next_run(self) -> tuple[Run, int] | None:
         """Wait for the first run in the queue, and return it with its number; None if the queue is closed."""

@@ -7,7 +7,7 @@ limits each wait too.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from neurofed.errors import NeuroFedError, StorageError
@@ -16,6 +16,7 @@ from neurofed.options import spec
 from neurofed.options.standing import ends_burst, format_wait_condition, is_standing
 from neurofed.storage.disk import DiskSpace
 from neurofed.v1.control_pb2 import RunSpec, RunState
+from neurofed.v1.fleet_pb2 import DataOffer
 from neurofed.v1.monitor_pb2 import BurstStarted, RunPaused, Snapshot
 from server.fleet.workers import Worker
 from server.own_data import Participants, find_new_classes, select_addable_classes
@@ -63,7 +64,7 @@ class WaitPolicy:
         run, wait = self._run, RunPaused()
         if not ends_burst(run, _find_last_checkpoint(snapshot)):
             return None
-        if run.new_examples and self._count_new_examples(snapshot) < run.new_examples:
+        if run.new_examples and not self._has_news(snapshot, run.new_examples):
             wait.until_examples = sum(snapshot.burst.examples.values()) + run.new_examples
         if run.every_s:  # counted from the submission, so that the schedule does not slip by the time of the rounds
             now_s = self._clock()
@@ -81,7 +82,7 @@ class WaitPolicy:
         # Logs of older versions have no bursts. All examples are new then, and `until_examples` is their total.
         needed = snapshot.until_examples - sum(snapshot.burst.examples.values())
         return (
-            self._count_new_examples(snapshot) >= needed
+            self._has_news(snapshot, needed)
             and self._has_room(snapshot)
             and not self.count_down(snapshot)
             and sum(map(self.may_train, self._list_present(snapshot))) >= snapshot.until_workers
@@ -105,8 +106,13 @@ class WaitPolicy:
         begins = ends_burst(self._run, last_round) or (is_standing(self._run) and not snapshot.HasField("burst"))
         if not begins or snapshot.burst.round == last_round + 1:
             return None
-        examples = {**snapshot.burst.examples, **self._count_examples(snapshot)}
-        return BurstStarted(round=last_round + 1, examples=examples)
+        burst = BurstStarted(
+            round=last_round + 1, examples=snapshot.burst.examples, relabelled=snapshot.burst.relabelled
+        )
+        for name, offer in self._list_offers(snapshot).items():
+            burst.examples[name] = offer.examples + offer.deleted
+            burst.relabelled[name] = offer.relabelled
+        return burst
 
     def assess_health(self, snapshot: Snapshot) -> StandingRunHealth:
         """What keeps a standing run from learning."""
@@ -131,14 +137,17 @@ class WaitPolicy:
         with_code = (worker for worker in self._roster() if has_run_code(self._run, worker, self._code_sha256))
         return list_eligible_workers(snapshot, self._participants, with_code)
 
-    def _count_examples(self, snapshot: Snapshot) -> dict[str, int]:
-        """The examples so far of each board that can train now. Those of the others stay new until they can."""
-        offers = self._participants.select_offers(w for w in self._list_present(snapshot) if self.may_train(w))
-        return {name: offer.examples + offer.deleted for name, offer in offers.items()}
+    def _list_offers(self, snapshot: Snapshot) -> Mapping[str, DataOffer]:
+        """Those of the boards that can train now. The examples of the others stay new until they can."""
+        return self._participants.select_offers(w for w in self._list_present(snapshot) if self.may_train(w))
 
-    def _count_new_examples(self, snapshot: Snapshot) -> int:
-        before = snapshot.burst.examples
-        return sum(max(0, count - before.get(name, 0)) for name, count in self._count_examples(snapshot).items())
+    def _has_news(self, snapshot: Snapshot, needed: int) -> bool:
+        """Whether the boards have so many new examples since the last burst, or a corrected label."""
+        burst, offers = snapshot.burst, self._list_offers(snapshot)
+        new = sum(
+            max(0, offer.examples + offer.deleted - burst.examples.get(name, 0)) for name, offer in offers.items()
+        )
+        return new >= needed or any(offer.relabelled > burst.relabelled.get(name, 0) for name, offer in offers.items())
 
 
 def plan_retry(snapshot: Snapshot, error: NeuroFedError, now_s: float) -> RunPaused | None:

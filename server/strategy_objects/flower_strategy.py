@@ -162,7 +162,7 @@ class FlowerStrategy(RuleStrategy):
         by_node = self._read_scores(round_number, replies)
         contents = {
             self._find_client(node): (None, {**scores, metrics.NUM_EXAMPLES: examples})
-            for node, (examples, scores) in by_node.items()
+            for node, (examples, scores, _) in by_node.items()
         }
         with self._randomness.seed_call(round_number, _AGGREGATE_EVALUATE):
             found = self._strategy.aggregate_evaluate(round_number, self._create_replies(contents))

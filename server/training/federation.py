@@ -23,10 +23,7 @@ from neurofed.v1.fleet_pb2 import HeldOut
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
 from server.choice.deployment import Deployment
-from server.choice.drift import Drift
-from server.choice.guard import Guard
-from server.choice.keep_better import KeepBetter
-from server.choice.max_drop import MaxDrop
+from server.choice.selection import Selection
 from server.models.lineage import Lineage
 from server.models.new_classes import extend_checkpoint
 from server.own_data import expects_no_score
@@ -126,6 +123,7 @@ def create_loop(prepared: PreparedRun, federation: Federation, plan: RunPlan, or
         test_folder=services.test_folder,
         read_snapshot=services.read_snapshot,
         find_rival=services.find_rival,
+        name_deployed=services.name_deployed,
     )
     stages.append(deployment)
     save = partial(_save_checkpoint, run=run, services=services)
@@ -187,10 +185,15 @@ def _create_stages(
     advise = runner.method.advise_after_run if runner else None
     create: dict[StageName, Callable[[], Stage]] = {
         "head-refit": lambda: HeadRefit(context, runner) if runner else Stage(),
-        "keep-better": lambda: KeepBetter(context, services.checkpoints, services.read_snapshot, add_classes, advise),
-        "drift": lambda: Drift(context),
-        "max-drop": lambda: MaxDrop(context),
-        "guard": lambda: Guard(context, services.checkpoints, services.read_snapshot, add_classes, origin.state),
+        "selection": lambda: Selection(
+            context=context,
+            store=services.checkpoints,
+            read_snapshot=services.read_snapshot,
+            add_classes=add_classes,
+            advise=advise,
+            fixed_state=origin.state,
+            name_deployed=services.name_deployed,
+        ),
     }
     extra = [create_extra(context) for create_extra in services.extra_stages]
     return [*extra, *(create[name]() for name in context.plan.list_stages(run))]

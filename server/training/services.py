@@ -39,6 +39,7 @@ class AppServices:
         may_skip_round: as in `RoundPolicy`.
         only_finishes: whether the run has been stopped, and only gives its newest model the last sums.
         find_rival: given a round of this run, returns the deployed model of another run that its model would replace.
+        name_deployed: returns the deployed model of the run's data as `RUN@ROUND`; empty if there is none.
         extra_stages: make further stages of the rounds. They come before those of the run's plan.
     """
 
@@ -56,6 +57,7 @@ class AppServices:
     may_skip_round: Callable[[int], bool] = lambda _round_number: False
     only_finishes: bool = False
     find_rival: Callable[[int], RunModel | None] = lambda _model_round: None
+    name_deployed: Callable[[], str] = str
     extra_stages: Sequence[Callable[[StageContext], Stage]] = ()
 
     @property

@@ -10,6 +10,7 @@ from neurofed import units
 from neurofed.events.summary import is_over, one_line
 from neurofed.options.standing import is_standing
 from neurofed.report.data import JsonObject
+from neurofed.report.decision import describe_refused_model
 from neurofed.revision import commit, version
 from neurofed.security.expiry import CertificateExpiry
 from neurofed.storage.disk import DiskSpace, find_mount_point, measure_disk
@@ -191,6 +192,8 @@ def _check_standing_run(health: StandingRunHealth, *, settled: bool) -> Iterator
     labels = {"run_id": health.snapshot.run_id}
     if health.obstacle and settled:
         yield ActiveAlert("NeuroFedStandingRunStalled", labels, health.obstacle)
+    if refusal := describe_refused_model(health.snapshot):
+        yield ActiveAlert("NeuroFedCycleRefused", labels, refusal)
     for worker in health.lost_folders:
         yield ActiveAlert("NeuroFedFolderLost", labels | {"worker": worker})
     for name in health.unused_classes:

@@ -128,6 +128,13 @@ groups:
         annotations:
           summary: "The run {{ $labels.run_id }} leaves out a new class: {{ $labels.class }}"
           action: "If the name is a mistake, rename the folder. Otherwise stop the run, and start one with `--new-classes`."
+      - alert: NeuroFedCycleRefused
+        expr: max without (alert) (neurofed_alert{alert="NeuroFedCycleRefused"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The run {{ $labels.run_id }} has refused its last training cycle"
+          action: "Review the newest labels on the labelling pages. A corrected label starts the next cycle."
       - alert: NeuroFedRunWaits
         expr: max without (alert) (neurofed_alert{alert="NeuroFedRunWaits"})
         for: 1m

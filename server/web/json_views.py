@@ -25,6 +25,7 @@ from neurofed.report.data import (
     sum_metric_parts,
     summarize_rounds,
 )
+from neurofed.report.decision import NOT_DEPLOYED
 from neurofed.report.gain import summarize_gain
 from neurofed.report.in_use import list_board_models
 from neurofed.report.links import summarize_links
@@ -37,6 +38,7 @@ from neurofed.scoring.unknown_answers import has_many_unknown
 from neurofed.system.commands import adapt_commands
 from neurofed.v1.fleet_pb2 import BoardActivity
 from neurofed.v1.monitor_pb2 import Event, RoundView, Snapshot, WorkerEntry, WorkerState
+from server.models.deployments import read_round_in_use
 
 _MAX_NOTES: Final = 50
 _BREAKDOWNS: Final = {
@@ -54,6 +56,11 @@ _OMITTED_KEYS: Final = frozenset(
 """Keys of a report that are not part of a run's view."""
 _BULK_FIELDS: Final = frozenset({"sums", "confusion"})
 """Lists that are not part of an event's view."""
+
+
+def _is_overridden(kind: str, snapshot: Snapshot, out: Path | None) -> bool:
+    """An operator may have deployed a refused model, which the run's log does not say."""
+    return kind == NOT_DEPLOYED and out is not None and read_round_in_use(out, snapshot) != -1
 
 
 def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject], out: Path | None = None) -> JsonObject:
@@ -79,7 +86,9 @@ def run_view(snapshot: Snapshot, rounds: Mapping[int, JsonObject], out: Path | N
         "reason": adapt_commands(snapshot.reason),
         "fault": adapt_commands(snapshot.fault),
         "preparation": describe_preparation(snapshot),
-        "warnings": [warning._asdict() for warning in find_warnings(snapshot)],
+        "warnings": [
+            warning._asdict() for warning in find_warnings(snapshot) if not _is_overridden(warning.kind, snapshot, out)
+        ],
         "quality": quality.to_json(by_class=False) if quality else None,
         "data": summarize_private_data(snapshot),
         "guarantee": summarize_guarantee(snapshot),

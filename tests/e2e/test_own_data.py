@@ -218,9 +218,11 @@ def test_a_model_that_bad_examples_made_worse_is_not_used(federation: Any, tmp_p
             file.rename(board / other / file.name)
     report = federation.report("r")
     assert report["rounds"][1]["accuracy"] < report["rounds"][0]["accuracy"] - 0.1
-    assert "round 2: its model is worse, so the run continues from that of round 1" in report["notes"]
-    (used,) = json.loads(federation.command("models", "r", "--json").stdout)
-    assert (used["round"], used["in_use"]) == (1, True)
+    assert any(
+        note.startswith("The run keeps the model of round 1, and not that of round 2") for note in report["notes"]
+    )
+    listed = json.loads(federation.command("models", "r", "--json").stdout)
+    assert [(row["round"], row["in_use"], row["best"]) for row in listed] == [(2, False, False), (1, True, True)]
 
 
 @pytest.mark.slow

@@ -1,7 +1,8 @@
-"""The deployed model always exists, and is never much worse than its predecessor unless an operator has chosen it.
+"""The deployed model always exists, and is never worse than an earlier one unless an operator has chosen it.
 
-Seeds draw runs, training cycles, wrong labels, pins, deletions, crashes and absent boards. The queue, the rounds and
-the workers' apps are the real ones. The test scores each deployed model itself, on images with the right labels.
+Seeds draw runs, small losses, tiny held-out sets, training cycles, wrong labels, pins, deletions, crashes and absent
+boards. The queue, the rounds and the workers' apps are the real ones. The test scores each deployed model itself, on
+the images that may decide, with their right labels.
 """
 
 import contextlib
@@ -9,7 +10,7 @@ import random
 import shutil
 from dataclasses import replace
 from functools import partial
-from itertools import count
+from itertools import count, product
 from types import SimpleNamespace
 
 import numpy as np
@@ -25,8 +26,11 @@ from neurofed.report.data import report_data
 from neurofed.v1.control_pb2 import RunSpec
 from server.flower_runtime.app import run_app
 from server.flower_runtime.grid import ObservedGrid
+from server.rounds.evaluation import Evaluator, WorkerScores
+from server.runs.health import StandingRunHealth
 from server.runs.queue import RunManager
 from server.stored_run import StoredRun
+from server.web.attention import find_alerts
 from worker import client_app
 from workloads import registry
 from workloads.own_data import is_held_out
@@ -34,22 +38,25 @@ from workloads.own_data import is_held_out
 pytestmark = pytest.mark.slow
 NODES = (2, 3, 4)
 CI_SEEDS, SEEDS, STEPS = 4, 40, 14
-MAX_CHANCE_LOSS = 0.25
-"""Of the 16 or more examples that decide, a loss of over four is significant."""
+SLACK = 0.1 + 1e-9
+"""A training cycle may lose so much on the aggregator's data, or on old examples."""
+STEP_KINDS = ("run", "initial", "labels", "new labels", "operator", "delete", "restart", *("cycle", "small loss") * 3)
 PLAIN = {"strategy": "median"}
 """It prevents the head refit, so the run begins with weights that get every image wrong."""
 CONTINUAL = {"every_s": 1, "burst": 2, "rounds": 99}
 HARMFUL = {"settings": {"learns_wrong": "true"}}
+SWAPPED = (("left", "right"), ("right", "left"))
 
 
 class Site:
     """An aggregator and three boards. Only its caller trains, so nothing depends on time."""
 
-    def __init__(self, folder, *, has_test_data, side=8):
+    def __init__(self, folder, *, has_test_data, side=8, held_out=8):
         self.folder = folder
-        for name, train, held_out in (*((str(node), 12, 8) for node in NODES), ("test", 0, 20)):
-            write_folder(folder / name, partial(write_image, side=side), train, held_out, seed=ord(name[0]))
+        for name, train, scored in (*((str(node), 12, held_out) for node in NODES), ("test", 0, 20)):
+            write_folder(folder / name, partial(write_image, side=side), train, scored, seed=ord(name[0]))
         self.tests = {"c": folder / "test"} if has_test_data else {}
+        self._right_labels = sorted(folder.glob("test/test/*/*" if has_test_data else "[0-9]/test/*/*"))
         self.apps = {node: client_app.build_app() for node in NODES}
         self.names = (f"run-{number}" for number in count())
         self.watch = lambda: None
@@ -66,7 +73,9 @@ class Site:
 
     def submit(self, **options):
         run = spec.default_spec()
-        run.MergeFrom(RunSpec(**{"workload": "colours", "workers": 3, "min_workers": 1, "data": "c", **options}))
+        run.MergeFrom(
+            RunSpec(**{"workload": "colours", "workers": 3, "min_workers": 1, "data": "c", "local_steps": 1, **options})
+        )
         if run.workload != "super-resolution":
             run.settings.setdefault("classes", "left,right")
         run.trace = False
@@ -108,6 +117,13 @@ class Site:
             for old, new in (("left", "other"), ("right", "left"), ("other", "right")):
                 (self.folder / f"{node}/train/{old}").rename(self.folder / f"{node}/train/{new}")
 
+    def add_swapped_labels(self, rng):
+        """So many that they outvote the right ones, also among the held-out examples."""
+        draws = np.random.default_rng(rng.randrange(1 << 32))
+        for node, (split, size), (label, look) in product(NODES, (("train", 30), ("test", 10)), SWAPPED):
+            for _ in range(size):
+                write_image(self.folder / f"{node}/{split}/{label}/x{draws.integers(1 << 40)}", look, draws, side=8)
+
     @property
     def deployed(self):
         return next((f"{model.run_id}@{model.round}" for model in self.manager.list_models_in_use()), None)
@@ -115,7 +131,7 @@ class Site:
     def score_deployed(self):
         name, _, number = self.deployed.partition("@")
         model = StoredRun(self.folder / "runs" / name).load_checkpoint(int(number)).model
-        files = sorted(self.folder.glob("test/test/*/*"))
+        files = self._right_labels
         colours = np.stack([read_colour(file) for file in files])
         answers = (colours @ model["layers.readout.weight"].T + model["layers.readout.bias"]).argmax(1)
         return np.mean(answers == [file.parent.name == "right" for file in files])
@@ -155,17 +171,23 @@ def operate(site, rng):
 @pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.drill] * (n >= CI_SEEDS)) for n in range(SEEDS)])
 def test_only_an_operator_makes_the_deployed_model_worse(seed, open_site):
     rng = random.Random(seed)
-    site = open_site(has_test_data=seed % 2 == 0)
+    is_tiny = seed % 4 == 3
+    site = open_site(has_test_data=seed % 2 == 0, held_out=2 if is_tiny else 8)
     continual = [site.submit(**CONTINUAL, **rng.choice([{}, PLAIN]))]
     site.train(continual[0])
     scores = {site.deployed: site.score_deployed()}
     history = [site.deployed]
+    shifts = count(1.05, 0.04)
 
     def watch(*, is_chosen=False):
-        if site.deployed != history[-1]:
-            history.append(site.deployed)
-            scores[site.deployed] = site.score_deployed()
-            assert is_chosen or scores[history[-1]] >= scores[history[-2]] - MAX_CHANCE_LOSS, history
+        if site.deployed == history[-1]:
+            return
+        if is_chosen:
+            history.clear()
+        history.append(site.deployed)
+        scores[site.deployed] = site.score_deployed()
+        assert scores[site.deployed] >= max(map(scores.get, history)) - SLACK, [(one, scores[one]) for one in history]
+        assert not is_tiny or len({model.partition("@")[0] for model in history}) == 1, "six examples have decided"
 
     site.watch = watch
     for _ in range(STEPS):
@@ -173,7 +195,7 @@ def test_only_an_operator_makes_the_deployed_model_worse(seed, open_site):
             "absent": rng.choice([(), (), (rng.choice(NODES),)]),
             "crash_at": rng.choice([-1, -1, rng.randrange(16), "ReplacementChecked", "CheckpointWritten"]),
         }
-        match rng.choice(["run", "run", "initial", "cycle", "cycle", "labels", "operator", "delete", "restart"]):
+        match rng.choice(STEP_KINDS):
             case "run":
                 name = site.submit(**rng.choice([{}, PLAIN, PLAIN | HARMFUL, PLAIN | CONTINUAL]))
                 continual += [name] * is_standing(site.manager.get(name).snapshot.spec)
@@ -184,6 +206,11 @@ def test_only_an_operator_makes_the_deployed_model_worse(seed, open_site):
                 site.train(rng.choice(continual), **faults)
             case "labels":
                 site.swap_training_labels()
+            case "new labels":
+                site.add_swapped_labels(rng)
+            case "small loss":
+                settings = {"has_trained_start": "true", "lr": "1e-9", "shift": str(next(shifts))}
+                site.train(site.submit(settings=settings, rounds=1), **faults)
             case "operator":
                 operate(site, rng)
                 watch(is_chosen=True)
@@ -200,7 +227,9 @@ def test_only_an_operator_makes_the_deployed_model_worse(seed, open_site):
     ("has_test_data", "options", "examples"),
     [(True, {}, "20 test"), (False, {}, "24 held-out"), (False, {"privacy": "secure-aggregation"}, "the held-out")],
 )
-def test_a_later_run_is_deployed_unless_it_is_worse(open_site, has_test_data, options, examples):
+def test_a_later_run_is_deployed_if_enough_examples_show_that_it_is_as_good(
+    open_site, has_test_data, options, examples
+):
     site = open_site(has_test_data=has_test_data)
     site.train(site.submit())
     site.swap_training_labels()
@@ -208,10 +237,58 @@ def test_a_later_run_is_deployed_unless_it_is_worse(open_site, has_test_data, op
     warning = find_warning(site.train(site.submit(**options), crash_at="ReplacementChecked"))
     assert f"100.0 % → 0.0 % (-100.0 points) on {examples} examples" in warning
     assert "`neurofed use run-1`" in warning
-    assert site.deployed == "run-0@0"
+    assert site.deployed == "run-0@2"
     site.swap_training_labels()
-    assert not find_warning(site.train(site.submit(**options), crash_at="ReplacementChecked"))
-    assert site.deployed == "run-2@0"
+    warning = find_warning(site.train(site.submit(**options), crash_at="ReplacementChecked"))
+    assert ("secure aggregation hides their number" in warning) == ("privacy" in options)
+    assert site.deployed == ("run-0@2" if warning else "run-2@2")
+
+
+def test_wrong_labels_that_a_cycle_has_not_learned_yet_do_not_become_old_ones(open_site):
+    site = open_site(has_test_data=False)
+    name = site.submit(**CONTINUAL, settings={"has_trained_start": "true", "lr": "0.02"})
+    site.train(name)
+    site.add_swapped_labels(random.Random(0))
+    for _ in range(6):
+        site.train(name)
+        site.restart()
+        assert site.score_deployed() >= 1 - SLACK
+    assert 2 < site.manager.get(name).snapshot.model_round < 14, "the first cycles have changed no answer"
+
+
+def test_on_the_aggregators_data_a_cycle_must_stay_near_the_best_model_so_far(open_site, monkeypatch):
+    site = open_site(has_test_data=True)
+    name = site.submit(**CONTINUAL)
+
+    def score(_evaluator, model, **_):
+        return {0: WorkerScores(100, {"accuracy": 1 - 0.03 * model.round_number})}
+
+    monkeypatch.setattr(Evaluator, "score_for_choice", score)
+    for deployed_round in (2, 2):
+        report = site.train(name)
+        site.restart()
+        assert site.deployed == f"{name}@{deployed_round}"
+    assert "100.0 % → 88.0 % (-12.0 points) on 100 test examples, against the best" in report["bursts"][-1]["text"]
+    assert f"The boards use {name}@2." in report["bursts"][-1]["text"]
+
+
+@pytest.mark.parametrize("options", [{}, PLAIN, {"privacy": "secure-aggregation", "min_workers": 3}])
+def test_new_labels_do_not_outvote_old_ones_and_count_once_they_are_corrected(open_site, options):
+    site = open_site(has_test_data=False)
+    name = site.submit(**CONTINUAL, **options)
+    site.train(name)
+    site.add_swapped_labels(random.Random(0))
+    for _ in range(4):
+        site.train(name)
+        assert site.score_deployed() == 1
+    assert site.manager.get(name).snapshot.replacement.data == "old"
+    alerts = find_alerts([], None, site.folder, [StandingRunHealth(site.manager.get(name).snapshot)])
+    assert [one["alert"] for one in alerts if "earlier model was accepted" in one["detail"]] == ["NeuroFedCycleRefused"]
+    assert find_warning(site.train(site.submit(**options, rounds=4)))
+    for file in list(site.folder.glob("[0-9]/*/*/x*")):
+        file.rename(file.parent.with_name(dict(SWAPPED)[file.parent.name]) / file.name)
+    site.train(name)
+    assert (site.deployed, site.score_deployed()) == (f"{name}@12", 1)
 
 
 @pytest.mark.parametrize(
@@ -226,7 +303,7 @@ def test_a_model_that_cannot_be_compared_is_not_deployed(open_site, options, rea
     site = open_site(has_test_data=False, side=64)
     site.train(site.submit())
     assert reason in find_warning(site.train(site.submit(rounds=1, **options)))
-    assert site.deployed == "run-0@0"
+    assert site.deployed == "run-0@2"
 
 
 @pytest.mark.parametrize("has_test_data", [True, False])
@@ -239,7 +316,7 @@ def test_the_deployed_model_of_another_workload_is_scored_with_its_own_network(o
     assert (checked.before, checked.after) == (1, report["final"]["accuracy"])
 
 
-def test_examples_that_the_deployed_model_has_trained_on_do_not_count(open_site):
+def test_a_new_run_holds_out_what_the_deployed_model_has_not_trained_on(open_site):
     site = open_site(has_test_data=False)
     rng = np.random.default_rng(0)
     names = [name for name in map(str, range(99)) if not is_held_out(name)]
@@ -259,4 +336,4 @@ def test_examples_that_the_deployed_model_has_trained_on_do_not_count(open_site)
     later = site.submit(**PLAIN)
     report = site.train(later)
     assert sum(worker["held_out"] for worker in report["rounds"][-1]["workers"]) == 6
-    assert site.manager.get(later).snapshot.deployment.examples < 6
+    assert site.manager.get(later).snapshot.deployment.examples == 6

@@ -76,7 +76,7 @@ from neurofed.transport.record_names import EARLY_LAYERS
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.monitor_pb2 import DataAgreed, RunSubmitted
 from server.aggregation.exact import ExactSum
-from server.choice.max_drop import ScoreComparison
+from server.choice import trials
 from server.flower_runtime.app import new_run, run_app
 from server.own_data import takes_classes
 from server.rounds import aggregator_data
@@ -186,7 +186,7 @@ def spy(monkeypatch):
     monkeypatch.setenv("NEUROFED_CROSSOVER", "0.5")
     seen = SimpleNamespace(worker="", round=0, delays=None, spoils=False)
     train, step, add, loan = Trainer.train, CoreGroup.train_step, ExactSum.add, aggregator_data.loaded_state
-    is_worse, start_at, host_macs = ScoreComparison.is_worse, RoundLoop.start_at, tclsta.host_macs
+    find_failed, start_at, host_macs = trials.find_failed, RoundLoop.start_at, tclsta.host_macs
     measure_errors = Interpolation._measure_errors
 
     def train_and_record(self, arrays, *arguments, **options):
@@ -209,6 +209,9 @@ def spy(monkeypatch):
     def start_and_record(self, checkpoint, *arguments):
         seen.first = self.context.parts.select_shared(checkpoint.model)
         return start_at(self, checkpoint, *arguments)
+
+    def fail_with_max_drop(given):
+        return given[0] if seen.round == REFUSED_ROUND and given[0].allowance else find_failed(given)
 
     def count_once(model, *shape):
         key = (*shape, *((name, weights.shape, weights.requires_grad) for name, weights in model.named_parameters()))
@@ -239,7 +242,7 @@ def spy(monkeypatch):
     monkeypatch.setattr(RoundLoop, "start_at", start_and_record)
     monkeypatch.setattr(ExactSum, "add", add_and_record)
     monkeypatch.setattr(aggregator_data, "loaded_state", loan_slowly)
-    monkeypatch.setattr(ScoreComparison, "is_worse", lambda *given: seen.round == REFUSED_ROUND or is_worse(*given))
+    monkeypatch.setattr(trials, "find_failed", fail_with_max_drop)
     return seen
 
 

@@ -18,7 +18,6 @@ from neurofed.errors import CheckpointError, StoppedError, UnfinishedModelError
 from neurofed.options.plan import read_plan
 from neurofed.report.data import report_data
 from neurofed.v1.control_pb2 import RunSpec
-from server.choice.max_drop import ScoreComparison
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.runs.run import Run
@@ -155,7 +154,8 @@ class Federation:
 @pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.drill] * (n >= CI_SEEDS)) for n in range(SEEDS)])
 def test_the_kept_model_is_usable_whole_and_scored(seed, tmp_path, monkeypatch):
     rng = random.Random(seed)
-    monkeypatch.setattr(ScoreComparison, "is_worse", lambda *_: rng.random() < 0.5)  # one step makes no model worse
+    # One step makes no model worse
+    monkeypatch.setattr("server.choice.trials.find_failed", lambda trials: rng.choice([None, trials[0]]))
     kind, options = RUNS[seed % len(RUNS)]
     federation = Federation(tmp_path, describe(kind, tmp_path, options))
     for step in range(5):

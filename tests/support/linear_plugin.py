@@ -29,7 +29,8 @@ class Settings(ClassificationSettings):
     lr: float = 0.2
     has_trained_start: bool = False
     """Replaces the sums by weights that come with the workload."""
-    trusts_training: bool = False
+    shift: float = 0.0
+    """Moves the boundary of those weights. From 1 to 1.3, ever more images of the class `left` are wrong."""
     starts_wrong: bool = False
     learns_wrong: bool = False
 
@@ -57,7 +58,7 @@ class ColourTask(ClassificationTask):
 
     def calibrate(self, model):
         sign = 1 if self.settings.has_trained_start and not self.settings.starts_wrong else -1
-        load_linear(model, sign * np.array([[0.1, 0, -0.1], [-0.1, 0, 0.1]]), np.zeros(3))
+        load_linear(model, sign * np.array([[0.1, 0, -0.1], [-0.1, 0, 0.1]]), np.array([self.settings.shift, 0, 0]))
 
     def create_loss(self, model, context):
         return lambda outputs, targets: self.loss(outputs, 1 - targets if self.settings.learns_wrong else targets)

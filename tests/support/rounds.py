@@ -1,8 +1,10 @@
 """Rounds of a strategy on a scripted grid."""
 
+from unittest.mock import Mock
+
 from neurofed.options.plan import RunPlan
 from neurofed.v1.control_pb2 import RunSpec
-from server.choice.max_drop import MaxDrop
+from server.choice.selection import Selection
 from server.rounds.evaluation import BackgroundThread, Evaluator
 from server.rounds.loop import RoundLoop
 from server.rounds.model_parts import ModelParts
@@ -16,6 +18,15 @@ def run_rounds(strategy, grid, start, last_round, emit, save, *, test=None, is_s
     plan = RunPlan(rounds=last_round, start="initial" if run.initial else "random")
     scorer = Scorer(run, {}, strategy, grid, Evaluator(test, emit, BackgroundThread()), emit)
     context = StageContext(run, plan, scorer, ModelParts(), emit)
-    loop = RoundLoop(context, {}, strategy, grid, save, [MaxDrop(context)] if run.max_drop else [])
+    loop = RoundLoop(
+        context,
+        {},
+        strategy,
+        grid,
+        save,
+        [Selection(context=context, store=Mock(newest=lambda: start, load_fallback=lambda: None), read_snapshot=None)]
+        if run.max_drop
+        else [],
+    )
     loop.start_at(start, start.round_number if is_scored else -1)
     loop.run()

@@ -1,14 +1,14 @@
-"""Scores a standing run's model on old and on new held-out examples, so that a burst can show its effect on each.
+"""Scores a model on old and on new held-out examples, so that new labels cannot outvote old ones.
 
-New examples are those that the worker first had in the burst's first round. Later ones are in neither group. So all
-models of a burst are scored on the same examples.
+The old examples are those that the worker held out when the run's current model was accepted. It knows them by their
+content, so an example stays old with a corrected label.
 """
 
 from __future__ import annotations
 
 import copy
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 import numpy.typing as npt
@@ -17,24 +17,43 @@ import xxhash
 from neurofed import metrics
 from neurofed.scoring.bursts import LABELS, NEW, OLD, choose_burst_score
 from neurofed.scoring.scores import Evaluation
-from worker.state import State
-from worker.sums.example_digests import hash_examples
-from worker.task import RoundState
+from worker.data.split_history import find_history
+from worker.state import State, StateStore
+from worker.sums.example_digests import hash_contents, hash_examples
+from worker.task import RoundState, TaskConfig
 from worker.trainer import Trainer
 from workloads.own_data import Example, OwnData
 
 _STATE_PREFIX = "held-out-since-"
 _LABELS_PREFIX = "labelled-since-"
+_ANY_ROUND = 1 << 31
 
 
-def find_first_rounds(own_data: OwnData, state: RoundState, name: str, round_number: int) -> npt.NDArray[np.int64]:
-    """The round in which each held-out example of the data `name` was first scored. This stores the new ones."""
-    digests = [xxhash.xxh3_64_intdigest(os.fsencode(example.path)) >> 1 for example in own_data.test]
-    return _record_rounds(digests, state, _STATE_PREFIX + name, round_number, round_number)
+def find_old_examples(own_data: OwnData, state: RoundState, task: TaskConfig) -> npt.NDArray[np.bool_]:
+    """Whether each held-out example is old. This stores the round of those that the run scores for the first time."""
+    contents = hash_contents(own_data.folder, own_data.test)
+    key, round_number = _STATE_PREFIX + task.data, task.evaluated_round
+    accepted = (task.burst_round or 1) - 1 if task.accepted_round is None else task.accepted_round
+    # Round 0 has the files of round 1
+    last_old = accepted if task.accepted_round is None else max(1, accepted)
+    if not task.unseen_by:  # else some examples are left out
+        known = _load_rounds(state.store, state.run_id, key, round_number)
+        rounds = _look_up_rounds(known, contents, round_number)
+        _store_rounds(state, key, round_number, known, [digest >> 1 for digest in contents.values()], rounds)
+    if not (other_run := task.unseen_by or (task.initial_model if task.accepted_round == 0 else "")):
+        return rounds <= last_old
+    history = find_history({run.name: [run] for run in state.store.folder.glob("*/")}, other_run)
+    was_held_out = np.isin(np.fromiter(contents.values(), np.uint64), history.held_out_contents)
+    if not task.unseen_by:
+        return was_held_out
+    known = _load_rounds(state.store, other_run, key, _ANY_ROUND)
+    return was_held_out & (_look_up_rounds(known, contents, 0) <= last_old)
 
 
-def find_new_labels(own_data: OwnData, state: RoundState, name: str, round_number: int) -> list[Example]:
-    """The examples, held out or not, whose content first has its label in this round. This stores them.
+def find_new_labels(
+    own_data: OwnData, state: RoundState, name: str, round_number: int, first_round: int
+) -> list[Example]:
+    """The examples, held out or not, whose content has its label only since `first_round`. This stores them.
 
     Those of the first call do not count: an earlier version or run may have trained on them.
     """
@@ -43,27 +62,41 @@ def find_new_labels(own_data: OwnData, state: RoundState, name: str, round_numbe
         return []
     pairs = zip(hash_examples(own_data.folder, examples), examples, strict=True)
     digests = [xxhash.xxh3_64_intdigest(f"{digest.content}/{e.label}".encode()) >> 1 for digest, e in pairs]
-    rounds = _record_rounds(digests, state, _LABELS_PREFIX + name, round_number, -1)
-    return [example for example, first in zip(examples, rounds, strict=True) if first == round_number]
+    known = _load_rounds(state.store, state.run_id, _LABELS_PREFIX + name, round_number)
+    rounds = np.array([known.get(digest, round_number if known else -1) for digest in digests], np.int64)
+    _store_rounds(state, _LABELS_PREFIX + name, round_number, known, digests, rounds)
+    return [example for example, first in zip(examples, rounds, strict=True) if first >= first_round]
 
 
-def _record_rounds(
-    digests: Sequence[int], state: RoundState, key: str, round_number: int, initial_round: int
-) -> npt.NDArray[np.int64]:
-    """The round in which each digest was first recorded. Without an earlier record, all get `initial_round`."""
-    stored = state.store.load(state.run_id, key, round_number + 1)
-    known = dict(stored.arrays["rounds"].tolist()) if stored else {}
-    default = round_number if stored else initial_round
-    rows = np.array([(digest, known.get(digest, default)) for digest in digests], np.int64).reshape(-1, 2)
+def _load_rounds(store: StateStore, run_id: str, key: str, round_number: int) -> dict[int, int]:
+    """The round in which each digest was first recorded."""
+    stored = store.load(run_id, key, round_number + 1)
+    return dict(stored.arrays["rounds"].tolist()) if stored else {}
+
+
+def _look_up_rounds(known: Mapping[int, int], contents: Mapping[str, int], default: int) -> npt.NDArray[np.int64]:
+    """Versions up to 0.10 have recorded the digest of an example's path."""
+    by_path = {path: known.get(xxhash.xxh3_64_intdigest(os.fsencode(path)) >> 1, default) for path in contents}
+    return np.array([known.get(digest >> 1, by_path[path]) for path, digest in contents.items()], np.int64)
+
+
+def _store_rounds(
+    state: RoundState,
+    key: str,
+    round_number: int,
+    known: Mapping[int, int],
+    digests: Sequence[int],
+    rounds: npt.NDArray[np.int64],
+) -> None:
     if not known.keys() >= set(digests):
+        rows = np.stack([np.array(digests, np.int64), rounds], axis=1)
         state.store.save(state.run_id, key, State(round_number, {"rounds": rows}))
-    return rows[:, 1]
 
 
 def score_groups(
     trainer: Trainer,
     own_data: OwnData,
-    ages: npt.NDArray[np.int64],
+    is_old: npt.NDArray[np.bool_],
     whole: Evaluation,
     evaluate: Callable[[], Evaluation],
 ) -> dict[str, float]:
@@ -72,15 +105,19 @@ def score_groups(
     Args:
         trainer: has the examples, before and afterwards.
         own_data: the examples.
-        ages: for each held-out example, the rounds from its first one to the burst's first one.
+        is_old: the result of `find_old_examples`.
         whole: the scores on all of them.
         evaluate: scores the model on the trainer's held-out examples.
     """
     name = choose_burst_score(trainer.run, whole)
     found: dict[str, float] = {}
-    for group, is_member in ((OLD, ages > 0), (NEW, ages == 0)):
+    for group, is_member in ((OLD, is_old), (NEW, ~is_old)):
         members = [example for example, member in zip(own_data.test, is_member, strict=True) if member]
-        scores = whole if len(members) == len(own_data.test) else _score_part(trainer, own_data, members, evaluate)
+        scores = (
+            whole
+            if not whole or len(members) == len(own_data.test)
+            else _score_part(trainer, own_data, members, evaluate)
+        )
         found |= _to_metrics(group, name, scores, len(members))
     return found
 

@@ -63,14 +63,14 @@ class DeletionCounter:
             unlabelled: the frames without a label. An undone label has put its frame there.
         """
         present = {_hash(os.fsencode(name)): path for name, path in paths.items()}
-        stamps = {name: self._stamps.get(name) or _read_stamp(folder / path) for name, path in present.items()}
+        stamps = {name: self._stamps.get(name) or read_file_stamp(folder / path) for name, path in present.items()}
         if stamps == self._stamps:
             return self._deleted
         missing = Counter(self._deleted_stamps)
         missing.update(stamp for name, stamp in self._stamps.items() if name not in stamps)
         missing -= Counter(stamp for name, stamp in stamps.items() if name not in self._stamps)
         if missing:
-            missing -= Counter(map(_read_stamp, unlabelled))
+            missing -= Counter(map(read_file_stamp, unlabelled))
         self._deleted += missing.total() - len(self._deleted_stamps)
         self._stamps, self._deleted_stamps = stamps, list(missing.elements())[-_MAX_REMEMBERED:]
         self._save()
@@ -86,7 +86,7 @@ class DeletionCounter:
             _LOG.warning("the number of deleted examples is not saved: %s", error)
 
 
-def _read_stamp(path: Path) -> int:
+def read_file_stamp(path: Path) -> int:
     """A digest of a file's size and time of modification, which a move keeps. It needs no content to be read."""
     return _hash(repr(read_file_version(path)[:2]).encode())
 

@@ -16,7 +16,7 @@ from neurofed.transport.record_names import (
     IN_USE,
     METRICS,
 )
-from worker.continual.burst_scores import find_first_rounds, find_new_labels, score_groups, score_new_labels
+from worker.continual.burst_scores import find_new_labels, find_old_examples, score_groups, score_new_labels
 from worker.handlers.messages import read_inputs
 from worker.handlers.trainers import PERSONAL, ModelCallback, Trainers, pass_on_model
 from worker.privacy.disclosure import (
@@ -75,14 +75,19 @@ def _add_cycle_scores(
     state: RoundState,
     own_data: OwnData,
 ) -> None:
-    """In a continual run, add the scores of old and of new examples."""
+    """In a continual run and in a comparison, add the scores of old and of new examples."""
     first_round = task.burst_round
-    if first_round is None or is_masked(trainer.run):  # the groups' sizes would be revealed
+    if first_round is None and task.accepted_round is None:
         return
-    round_number = task.evaluated_round
-    ages = first_round - find_first_rounds(own_data, state, task.data, round_number)
-    scores.update(score_groups(trainer, own_data, ages, scores, score))
-    labels = find_new_labels(own_data, state, task.data, round_number)
+    groups = score_groups(trainer, own_data, find_old_examples(own_data, state, task), scores, score)
+    if is_masked(trainer.run):  # the groups' sizes would be revealed, and only a comparison needs their scores
+        is_needed = task.accepted_round is not None
+        scores.update({key: value for key, value in groups.items() if is_needed and not key.endswith("/examples")})
+        return
+    scores.update(groups)
+    if first_round is None or task.unseen_by:
+        return
+    labels = find_new_labels(own_data, state, task.data, task.evaluated_round, first_round)
     # Under --privacy, nothing about training examples may leave the worker in the clear
-    if task.purpose == IN_USE and round_number == first_round and trainer.run.privacy in ("", "none"):
+    if task.purpose == IN_USE and trainer.run.privacy in ("", "none"):
         scores.update(score_new_labels(trainer, own_data, labels, score))

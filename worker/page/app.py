@@ -20,6 +20,7 @@ from starlette.routing import Route
 
 from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, DataError, RunStateError
+from neurofed.events.summary import one_line
 from neurofed.web.repeats import AnswerRepeats
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
 from worker.camera import BoardCamera, CameraAnswer
@@ -56,6 +57,7 @@ class Board:
         guesses: the model's guesses for these frames.
         progress: counts the new labels.
         camera: None if another program keeps the frames.
+        get_refusal: returns why a continual run has refused its last training cycle; empty if none has.
     """
 
     name: str
@@ -65,6 +67,7 @@ class Board:
     guesses: Guesses
     progress: LabelProgress
     camera: BoardCamera | None = None
+    get_refusal: Callable[[], str] = str
 
 
 def build_app(board: Board) -> Starlette:
@@ -134,6 +137,7 @@ class _Page:
                     for name in dict.fromkeys([*keys, *names])
                 ],
                 "labels": labels,
+                "refusal": one_line(board.get_refusal()),
                 "waiting": len(waiting),
                 "max_waiting": KEEP_MAX_FILES,
                 **shown,

@@ -68,8 +68,7 @@ class BaseTask(ABC, Generic[S, M]):
 
     The settings may have these optional attributes:
 
-    - `has_trained_start = True`: `calibrate` loads a trained network, which a run keeps unless training is better.
-    - `trusts_training = False`: a run keeps that network if there are too few examples to compare the two.
+    - `has_trained_start = True`: `calibrate` loads a trained network, which a run keeps if training is worse.
     - `privacy_obstacle = ""` allows `--privacy dp-examples`.
     - `enlarges_images = True`: workers with a camera do not use the model.
     """

@@ -231,34 +231,6 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=units.percent,
         ),
         Table(
-            "Model selection by five workers with 20 held-out examples each: share of 4000 draws",
-            "measured",
-            ("trained_model",),
-            {"called_better": "the trained model is called better", "kept": "it is kept"},
-            show=units.percent,
-        ),
-        Table(
-            "Errors of the model comparison with five workers: share of 4000 draws",
-            "measured",
-            ("score", "spread", "masked", "examples"),
-            {
-                "called_better": "an equal model is called better",
-                "worker_called_worse": "it is called clearly worse on a worker",
-                "worse_model_kept": "a model that is 7 points worse is kept",
-            },
-            show=units.percent,
-        ),
-        Table(
-            "Fine-tuning on TrashNet, scored with random and with true labels: share of 2000 draws",
-            "measured",
-            ("labels", "examples", "judges"),
-            {
-                "beats_chance": "the gain is called significant",
-                "keeps_trained": "a trained model is kept",
-            },
-            show=units.percent,
-        ),
-        Table(
             "160 deer and 8 dogs on each of three workers: scores on 2000 new images, seeds 0, 1 and 2",
             "measured",
             ("model",),

@@ -12,6 +12,7 @@ from neurofed.events.summary import one_line, run_state_name
 from neurofed.events.transfers import describe_transfer
 from neurofed.events.upgrades import describe_changed_examples, describe_upgrade
 from neurofed.options.standing import format_wait_condition
+from neurofed.report.decision import state_decision
 from neurofed.scoring.best import DECIBEL_SCORES, format_score, get_score_title
 from neurofed.v1.monitor_pb2 import Event
 
@@ -102,10 +103,7 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     ),
     "refit_cost_received": lambda e: f"round {e.round}: {e.worker} reported the cost of its head refit",
     "models_compared": lambda e: f"round {e.round} compared with its start: {e.verdict}",
-    "replacement_checked": lambda e: (
-        f"round {e.round} {'replaces' if e.replaces else 'does not replace'} {e.earlier_run or 'round'}"
-        f"{'@' if e.earlier_run else ' '}{e.earlier_round}"
-    ),
+    "replacement_checked": state_decision,
     "baselines_planned": lambda e: f"training {len(e.steps)} baselines",
     "baseline_evaluated": lambda e: _append_reason(f"baseline {e.name}, round {e.round}", _format_scores(e.metrics)),
     "run_upgraded": describe_upgrade,

@@ -82,7 +82,7 @@ CHANGES = {
         lambda row, _: row["image network"] == "resnet18-counts", _set(head="last-stage")
     ),
     "keeping an initial model that is better": Change(
-        lambda row, notes: row["initial"] != "no" and "continues from that of round 0" in notes,
-        _replace("server.choice.guard.Guard.after_training", lambda *_: None),
+        lambda row, notes: row["initial"] != "no" and "keeps the model of round 0" in notes,
+        _replace("server.choice.selection.Selection._decide_cycle", lambda *_: None),
     ),
 }

@@ -15,13 +15,11 @@ def find_presets(workloads, has_property):
 
 
 WITH_RESNET = find_presets([IMAGES, VIDEOS, CAPTIONS], lambda settings: "resnet" in settings.backbone)
-WITH_MOTION_STREAM = find_presets([VIDEOS], lambda settings: settings.backbone and settings.trusts_training)
 LISTS = [
     ("engine", "convert a ResNet to spikes", WITH_RESNET),
     ("predict", "can do two more things", find_presets([IMAGES, VIDEOS], lambda settings: settings.backbone)),
     ("algorithms", "use `int8`", {name for name, codec in (IMAGES.codecs | VIDEOS.codecs).items() if codec == "int8"}),
     ("algorithms", "The fine-tuned classifiers,", find_presets([IMAGES], lambda settings: settings.last_sums)),
-    ("runs", "or captions", WITH_MOTION_STREAM),
 ]
 
 

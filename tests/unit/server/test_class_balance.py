@@ -149,7 +149,7 @@ def test_after_a_balanced_refit_the_workers_compare_models_by_the_balanced_accur
     simulate(tmp_path, "run", f"--preset pretrained --rounds 2 --no-trace --data own={tmp_path / 'parts'} {settings}")
     (agreed,) = list_events(tmp_path / "run", "data_agreed")
     (note,) = [note for note in list_events(tmp_path / "run", "run_noted") if note.settings]
-    (compared,) = list_events(tmp_path / "run", "models_compared")
+    (compared,) = list_events(tmp_path / "run", "replacement_checked")
     assert "class_sizes" not in agreed.settings
     assert "'sound' has about" in note.text
     assert (compared.score, compared.examples > 0) == ("balanced-accuracy", True)

@@ -11,7 +11,7 @@ from support.plugin_package import install_owls
 from support.standing import create_grid, reopen
 
 from neurofed.api import trained_model
-from neurofed.events.log import EventLog, read_evaluation, read_events
+from neurofed.events.log import EventLog, read_evaluation
 from neurofed.options import spec
 from neurofed.transport.record_names import CODE_DIGEST, CONFIG
 from neurofed.v1.control_pb2 import RunSpec
@@ -137,7 +137,6 @@ def test_a_continual_run_keeps_the_code_of_each_model_that_it_refuses_pins_or_go
     assert site.answers == {1: {RIGHT}, 4: {WRONG}}
     assert [site.use(run), site.use(run, 1)] == [(4, harmless, WRONG), (1, first, RIGHT)]
     assert run.snapshot.replacement.obstacle == "another version of the package has trained that model"
-    assert not any(event.model_evaluated.earlier_metrics for event in read_events(run.folder / "events.jsonl"))
 
     with contextlib.closing(EventLog(run.folder / "events.jsonl")) as log:
         choose_version(run.checkpoints, log, 1)

@@ -68,6 +68,25 @@ def test_a_new_run_keeps_most_of_each_class_and_holds_out_some_of_each(folder, t
     assert not caplog.text
 
 
+def test_a_new_run_keeps_the_sides_of_the_workers_other_runs_unless_nothing_could_be_held_out(tmp_path):
+    folder = tmp_path / "data"
+
+    def begin(run, **options):
+        own = OwnFolder("camera", {"data-camera": str(folder)})
+        return _held(own.load_round(IMAGES, StateStore(tmp_path / "state"), run, 1, **options))
+
+    _fill(folder, "cat", {KEPT[0]: 2, KEPT[1]: 3})
+    assert not begin("first", needs_score=True)
+    _fill(folder, "cat", {KEPT[2]: 4})
+    assert begin("second", needs_score=True) == {KEPT[2]}, "the smallest person has trained the first model"
+    assert begin("third") == {KEPT[2]}
+    shutil.rmtree(folder / "cat" / KEPT[2])
+    shutil.rmtree(tmp_path / "state/second")
+    _fill(folder, "cat", {KEPT[3]: 4})
+    assert not begin("fourth")
+    assert begin("fifth", needs_score=True) == {KEPT[0]}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_nothing_that_a_model_was_trained_on_is_held_out_while_the_folder_changes(folder, tmp_path, seed):

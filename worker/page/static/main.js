@@ -21,7 +21,9 @@ function draw(board) {
   document.body.classList.toggle("viewer", !isOperator());
   document.title = `${board.waiting ? `(${board.waiting}) ` : ""}${board.name} · NeuroFed`;
   text(at("name"), board.name);
-  redraw(at("problems"), board.problems, () => board.problems.map((problem) => h("p", { class: "reason" }, problem)));
+  const refused = `The last training was refused, so the newest labels are not in the model. A corrected label starts the next one. ${board.refusal}`;
+  const problems = board.refusal ? [...board.problems, refused] : board.problems;
+  redraw(at("problems"), problems, () => problems.map((problem) => h("p", { class: "reason" }, problem)));
   text(at("data"), `data ${board.data}`);
   text(at("model"), board.model ? `Run ${board.model.run}, round ${board.model.round}` : "None yet");
   text(at("next"), describeNextStep(board));
@@ -32,8 +34,8 @@ function draw(board) {
 }
 
 /** A board's sums change only with enough new examples, so that two totals do not reveal them. */
-function drawProgress({ labels, classes }) {
-  show(at("progress"), Boolean(labels));
+function drawProgress({ labels, classes, refusal }) {
+  show(at("progress"), Boolean(labels) && !refusal);
   if (!labels) return;
   const missing = Math.max(0, labels.needed - labels.new);
   show(at("progress-bar").parentNode, missing > 0);

@@ -73,7 +73,7 @@ def test_the_headline_is_of_the_model_that_the_run_keeps():
     worse = run_with_test_data(score(80), score(70))
     assert summarize(*worse)["headline"].endswith("down from 80.0 % in 1 round")
     assert summarize(*worse, m.ModelChosen(automatic=True, trained_round=1))["headline"] == (
-        "80.0 % on 200 test clips; 1 round brought no clear gain, so the run keeps the model of round 0"
+        "80.0 % on 200 test clips; 1 round brought no gain, so the run keeps the model of round 0"
     )
 
 

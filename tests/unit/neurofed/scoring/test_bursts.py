@@ -1,20 +1,20 @@
-"""A burst compares two models on the same old and new examples, and only its own scores decide which is the best."""
+"""A burst compares two models on the same old and new examples, and the best model has won the last burst."""
 
 from types import SimpleNamespace
 
+import numpy as np
 import pytest
 from support.standing import start_cameras
 
 from neurofed.events.log import EventLog, fold_rounds
 from neurofed.options.standing import ends_burst, find_burst_start
 from neurofed.report.data import report_data
-from neurofed.report.gain import describe_worse_result, summarize_bursts
+from neurofed.report.gain import summarize_bursts
 from neurofed.report.html import render_html
 from neurofed.scoring.best import find_best_round
-from neurofed.scoring.scores import Evaluation
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec
-from worker.continual.burst_scores import find_first_rounds, score_groups
+from worker.continual.burst_scores import find_old_examples
 from worker.state import StateStore
 
 RUN = RunSpec(data="gate", rounds=10**6, new_examples=10)
@@ -30,8 +30,7 @@ def scores(worker, number, old, new=None, purpose=""):
     return m.ScoresReceived(worker=worker, round=number, examples=examples, metrics=metrics, purpose=purpose)
 
 
-@pytest.mark.parametrize(("earlier", "best"), [(0.55, 2), (0.75, 1)])
-def test_harder_examples_do_not_make_an_old_model_the_best(tmp_path, earlier, best):
+def test_harder_examples_do_not_make_an_old_model_the_best(tmp_path):
     with EventLog(tmp_path / "events.jsonl") as log:
         log.emit(m.RunSubmitted(run_id="gate", spec=RUN))
         before = [scores("a", 2, (0.9, 10), (0.2, 10), "in-use"), scores("b", 2, (0.5, 30), (0.0, 5), "in-use")]
@@ -39,15 +38,15 @@ def test_harder_examples_do_not_make_an_old_model_the_best(tmp_path, earlier, be
         for number, accuracy, replies in ((1, 0.9, [scores("a", 1, (0.9, 10))]), (2, 0.7, before + after)):
             for event in (m.BurstStarted(round=number), m.RoundStarted(round=number, workers=["a", "b"]), *replies):
                 log.emit(event)
-            metrics, again = {"accuracy": accuracy, "workers/accuracy": accuracy}, {"accuracy": earlier}
-            log.emit(m.ModelEvaluated(round=number, metrics=metrics, earlier_round=1, earlier_metrics=again))
+            metrics = {"accuracy": accuracy, "workers/accuracy": accuracy}
+            log.emit(m.ModelEvaluated(round=number, metrics=metrics))
             log.emit(m.CheckpointWritten(round=number))
         log.emit(m.RunPaused(until_examples=70))
         report = report_data(log.snapshot())
 
-    assert report["best"]["round"] == find_best_round(fold_rounds(tmp_path / "events.jsonl")) == best
+    assert report["best"]["round"] == find_best_round(fold_rounds(tmp_path / "events.jsonl")) == 2
     assert [burst["text"] for burst in report["bursts"]] == [
-        "Training cycle of round 2: accuracy on 40 old examples 60.0 % → 57.5 % (-2.5 points, may be chance), "
+        "Training cycle of round 2: accuracy on 40 old examples 60.0 % → 57.5 % (-2.5 points), "
         "on 10 new examples 20.0 % → 60.0 % (+40.0 points)."
     ]
     page = render_html(report)
@@ -62,28 +61,28 @@ def test_a_burst_starts_after_the_last_one_has_ended(warm_up, burst):
         start = number + 1 if ends_burst(run, number) else start
 
 
-def test_examples_that_arrive_during_a_burst_are_in_no_group(tmp_path):
-    state, trainer = SimpleNamespace(store=StateStore(tmp_path), run_id="r"), SimpleNamespace(run=RUN)
-    trainer.use_own_data = lambda data: setattr(trainer, "data", data)
+def test_an_example_is_old_if_it_was_held_out_when_the_model_was_accepted_whatever_its_name_is_now(tmp_path):
+    state = SimpleNamespace(store=StateStore(tmp_path / "state"), run_id="r")
 
-    def evaluate():
-        return Evaluation({"accuracy": sum(one.path.isupper() for one in trainer.data.test) / len(trainer.data.test)})
+    def find_old(number, files, accepted):
+        for file in files:
+            (tmp_path / file).write_text(file.lower())
+        data = SimpleNamespace(folder=tmp_path, test=[SimpleNamespace(path=file) for file in files])
+        known = {"data": "gate", "unseen_by": "", "initial_model": "", "burst_round": number}
+        task = SimpleNamespace(evaluated_round=number, accepted_round=accepted, **known)
+        return "".join(np.array(list(files))[find_old_examples(data, state, task)])
 
-    for number, files in ((1, "Ab"), (2, "Ab"), (3, "AbCDEf"), (4, "AbCDEfghi"), (4, "AbCDEfghi")):
-        trainer.data = data = SimpleNamespace(test=[SimpleNamespace(path=file) for file in files])
-        ages = 3 - find_first_rounds(data, state, "gate", number)
-    found = score_groups(trainer, data, ages, evaluate(), evaluate)
-    assert found == {"burst/old": 0.5, "burst/old/examples": 2, "burst/new": 0.75, "burst/new/examples": 4}
-    assert trainer.data is data
+    assert find_old(1, "ab", None) == ""
+    assert find_old(2, "abcd", 1) == "ab"
+    assert find_old(3, "Abcdef", 1) == "Ab", "round 2 was refused"
+    assert find_old(4, "AbCdefgh", 3) == "AbCdef"
 
 
-@pytest.mark.parametrize(("examples", "after", "warns"), [(4, 0.0, False), (40, 0.85, False), (40, 0.5, True)])
-def test_no_verdict_rests_on_a_few_answers(monkeypatch, examples, after, warns):
-    monkeypatch.setattr("neurofed.report.gain.read_plan", lambda _: SimpleNamespace(choice="last", has_trained_start=1))
-    group = {"name": "new", "examples": examples, "before": 0.9, "after": after}
+@pytest.mark.parametrize(("examples", "is_shown"), [(4, False), (40, True)])
+def test_a_few_answers_are_not_shown_as_a_change(examples, is_shown):
+    group = {"name": "new", "examples": examples, "before": 0.9, "after": 0.5}
     snapshot = m.Snapshot(spec=RUN, model_round=2, bursts=[{"round": 2, "score": "accuracy", "groups": [group]}])
-    assert bool(describe_worse_result(snapshot)) == warns
-    assert ("→" in summarize_bursts(snapshot)[0]["text"]) == (examples == 40)
+    assert ("→" in summarize_bursts(snapshot)[0]["text"]) == is_shown
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""A run with a round of sums keeps the model of round 0, unless a later one is better beyond chance."""
+"""A run with a round of sums keeps the model of round 0, unless a later one scores at least as well."""
 
 from types import SimpleNamespace
 
@@ -16,7 +16,7 @@ from neurofed.options.plan import RunPlan, read_plan
 from neurofed.report.data import report_data
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
-from server.choice.keep_better import KeepBetter
+from server.choice.selection import Selection
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.models.versions import load_version
@@ -62,7 +62,7 @@ def end_run(folder, correct, plan):
     evaluator = Evaluator(None, log.emit, InlineWork())
     scorer = SimpleNamespace(evaluator=evaluator, score_at_workers=score, name_worker=str, list_workers=set)
     context = StageContext(RunSpec(), read_plan(log.snapshot()), scorer, ModelParts(folder), log.emit)
-    stage = KeepBetter(context, store, log.snapshot, advise=advise)
+    stage = Selection(context=context, store=store, read_snapshot=log.snapshot, advise=advise)
     for _ in range(2):  # as after a crash
         stage.after_last_round(len(correct) - 1)
     log.close()
@@ -92,26 +92,18 @@ def test_a_log_of_version_0_4_has_the_best_round_of_its_own_rule(tmp_path, corre
 
 
 @pytest.mark.parametrize(
-    ("correct", "trusts_training", "kept", "says"),
+    ("correct", "kept", "says"),
     [
-        ([320, 345], False, 1, "a gain beyond chance"),
-        ([320, 329], False, 0, "too few to decide"),
-        ([320, 329], True, 1, "too few to decide"),
-        ([320, 300], True, 0, "no gain"),
-        ([320, 355, 350], False, 2, "a gain beyond chance"),
-        ([320, 380, 350], False, 1, "a gain beyond chance"),
-        ([320, 360, 300, 300, 300, 300], True, 1, "a gain beyond chance"),
-        ([320, 340, 300, 300, 300, 300], True, 0, "no gain"),  # the best of five needs a larger gain
+        ([320, 321], 1, "round 1 replaces that of round 0"),
+        ([320, 320], 1, "round 1 replaces that of round 0"),
+        ([320, 319], 0, "`neurofed models r --use 1`"),
+        ([320, 350, 350], 2, "80.0 % → 87.5 % (+7.5 points) on 400 held-out examples"),
+        ([320, 355, 350], 1, "round 1 replaces that of round 0"),
+        ([320, 340, 300, 300, 300, 300], 1, "round 1 replaces that of round 0"),
     ],
 )
-def test_training_must_be_better_unless_the_examples_are_too_few(tmp_path, correct, trusts_training, kept, says):
-    plan = RunPlan(
-        start="shipped",
-        rounds=len(correct) - 1,
-        choice="compared",
-        choice_data="workers",
-        trusts_training=trusts_training,
-    )
+def test_the_best_round_must_score_at_least_as_well_as_round_0(tmp_path, correct, kept, says):
+    plan = RunPlan(start="shipped", rounds=len(correct) - 1, choice="compared", choice_data="workers")
     report = end_run(tmp_path, correct, plan=plan)
     assert (report["final"]["round"], report["final"]["accuracy"]) == (kept, correct[kept] / 400)
     assert says in report["gain"]["text"]

@@ -1,6 +1,7 @@
 """A run follows its plan, with the real apps and a plug-in whose training can be made to harm."""
 
 import shutil
+from collections import Counter
 from functools import partial
 
 import numpy as np
@@ -9,14 +10,13 @@ from support.apps import AppGrid
 from support.backbones import write_tiny_resnet
 from support.common import need
 from support.folders import write_folder, write_image
-from support.linear_plugin import WORKLOAD
+from support.linear_plugin import WORKLOAD, ColourTask
 
 from neurofed import flower, metrics
 from neurofed.events.log import EventLog
 from neurofed.options import spec
 from neurofed.options.plan import read_plan
 from neurofed.report.data import report_data
-from neurofed.report.lines import SnapshotChanges
 from neurofed.transport.record_names import SUMS_QUERY
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from server.flower_runtime.app import new_run, run_app
@@ -109,41 +109,24 @@ def fleet(tmp_path):
 
 @pytest.mark.parametrize(("settings", "start"), [({}, "sums"), (SHIPPED, "shipped")])
 def test_a_run_keeps_its_trained_start_if_training_harms(fleet, settings, start):
-    report = fleet.train(settings | HARMFUL | {"trusts_training": "true"})
+    report = fleet.train(settings | HARMFUL)
     assert read_plan(fleet.run.snapshot).start == start
     assert fleet.run.snapshot.sums.contributors == (3 if start == "sums" else 0)
     assert (report["final"]["round"], report["final"]["accuracy"], report["best"]["round"]) == (0, 1, 0)
-    assert "The 24 held-out examples" in report["gain"]["text"]
+    assert "on 24 held-out examples" in report["gain"]["text"]
     assert (report["gain"]["verdict"], report["quality"]["selected"]) == ("not-better", False)
 
 
-def test_workers_pair_their_answers_and_older_ones_take_part(fleet):
+def test_workers_pair_their_answers(fleet):
     paired = []
 
     def record(records):
         paired.extend(value for key, value in records["metrics"].items() if key.startswith("paired/"))
         return records
 
-    def answer_as_before(records):
-        for key in [key for key in records["metrics"] if key.startswith("paired/")]:
-            del records["metrics"][key]
-        return records
-
-    fleet.changes |= {("evaluate", 2): record, ("evaluate", 3): answer_as_before}
+    fleet.changes["evaluate", 2] = record
     assert fleet.train(HELPFUL)["gain"]["verdict"] == "better"
     assert paired[0] == [8, 8, 8, 8]
-    assert len(fleet.run.snapshot.comparison.better_workers) == 3
-
-
-def test_an_outvoted_worker_is_named_in_a_warning(fleet):
-    fleet.swap_labels("3")
-    report = fleet.train(HELPFUL)
-    (worse,) = fleet.run.snapshot.comparison.worse_workers
-    assert report["final"]["round"] == 2
-    assert f"clearly worse on {worse}, and clearly better on" in report["gain"]["text"]
-    assert report["warnings"][0]["text"].startswith(
-        f"The workers disagree: the trained model is clearly worse on {worse}"
-    )
 
 
 @pytest.mark.parametrize("has_test_data", [False, True])
@@ -151,9 +134,9 @@ def test_the_clips_of_a_workers_only_person_choose_but_are_no_accuracy(fleet, ha
     fleet.write_undivided(15, "anna")
     if not has_test_data:
         shutil.rmtree(fleet.folder / "test")
-    report = fleet.train(HARMFUL | {"trusts_training": "true"})
+    report = fleet.train(HARMFUL)
     assert report["gain"]["kept_round"] == 0
-    assert "The 9 held-out examples of people or sessions that also train" in report["gain"]["text"]
+    assert "on 9 held-out examples of people or sessions that also train" in report["gain"]["text"]
     assert report["final"]["accuracy"] == (1 if has_test_data else None)
     assert not any(name.startswith("workers/") for name in fleet.run.snapshot.initial_metrics)
     assert not any("no worker has scored" in note for note in report["notes"])
@@ -166,15 +149,14 @@ def test_a_run_that_compares_no_models_holds_out_nothing_for_that(fleet):
     assert [worker["examples"] for worker in report["rounds"][0]["workers"]] == [30] * 3
 
 
-def test_without_examples_to_spare_the_run_says_what_it_will_keep_and_warns(fleet, caplog):
+@pytest.mark.parametrize(("has_test_data", "kept"), [(True, 0), (False, 2)])
+def test_without_examples_to_spare_the_test_data_choose_and_else_the_trained_model_stays(fleet, has_test_data, kept):
     fleet.write_undivided(2)
-    report = fleet.train(SHIPPED | HARMFUL | {"trusts_training": "true"})
-    log = (fleet.run.folder / "events.jsonl").read_text()
-    assert "failed" not in caplog.text
-    assert log.index("the run will keep its last model") < log.index("round_started")
-    assert report["final"]["round"] == 2
-    assert "100.0 % → 0.0 % (-100.0 points) on the test data" in report["warnings"][0]["text"]
-    assert SnapshotChanges().start(fleet.run.snapshot) == ["before training: accuracy 100.0 %"]
+    if not has_test_data:
+        shutil.rmtree(fleet.folder / "test")
+    report = fleet.train(SHIPPED | HARMFUL)
+    assert fleet.run.snapshot.model_round == kept
+    assert ("on 20 test examples" if has_test_data else "no example was scored") in report["gain"]["text"]
 
 
 def test_a_plug_in_gets_privacy_for_examples(fleet):
@@ -225,7 +207,7 @@ def test_validation_data_choose_before_the_workers(fleet, is_inside):
         (fleet.folder / "val/test").rename(fleet.folder / "test/val")
     report = fleet.train(HELPFUL)
     assert (report["final"]["round"], report["gain"]["after"]) == (0, 1)
-    assert "The 30 validation examples (100.0 % → 0.0 %) show no gain" in report["gain"]["text"]
+    assert "100.0 % → 0.0 % (-100.0 points) on 30 validation examples" in report["gain"]["text"]
 
 
 def test_a_resumed_run_keeps_its_plan_when_validation_data_appear(fleet):
@@ -241,8 +223,7 @@ def test_a_resumed_run_needs_the_validation_data_of_its_plan(fleet):
     assert "restore the folder `val`" in fleet.resume()["reason"]
 
 
-@pytest.mark.parametrize(("settings", "kept"), [(HELPFUL, 2), (HARMFUL, 0)])
-def test_one_worker_with_false_scores_does_not_choose(fleet, settings, kept):
+def test_one_worker_with_false_scores_gets_no_worse_model_accepted(fleet):
     def lie(records):
         scores = records["metrics"]
         scores.update({"accuracy": 1 - scores["accuracy"], "num-examples": 10**6})
@@ -250,14 +231,40 @@ def test_one_worker_with_false_scores_does_not_choose(fleet, settings, kept):
         return records
 
     fleet.changes["evaluate", 3] = lie
-    assert fleet.train(settings)["final"]["round"] == kept
+    assert fleet.train(HARMFUL)["final"]["round"] == 0
 
 
 @pytest.mark.parametrize(("settings", "keeps_trained"), [(HELPFUL, True), (SHIPPED | HARMFUL, False)])
 def test_a_burst_keeps_its_start_unless_training_is_better_also_after_a_restart(fleet, settings, keeps_trained):
     fleet.interrupt_round_two(settings, every_s=1, burst=2)
     assert fleet.resume()["final"]["accuracy"] == 1
-    assert fleet.run.snapshot.comparison.keeps_trained == keeps_trained
+    assert fleet.run.snapshot.replacement.replaces == keeps_trained
+
+
+def test_best_names_no_round_that_has_led_to_a_refused_one(fleet):
+    fleet.train({}, "first")
+    for node in "234":
+        fleet.swap_labels(node)
+    report = fleet.train(HARMFUL, initial="first", rounds=6)
+    assert report["rounds"][4]["accuracy"] == 0
+    assert (report["best"]["round"], load_version(fleet.run.folder, "best").model_round) == (0, 0)
+
+
+def test_a_cycle_scores_each_model_once_on_each_set_and_that_is_no_training_cost(fleet, monkeypatch):
+    scored, score = Counter(), ColourTask.score
+
+    def count(task, model):
+        examples = model.state_dict()["layers.readout.weight"].numpy().tobytes(), len(task.data.test)
+        scored[len(fleet.run.snapshot.rounds), examples] += 1
+        return score(task, model)
+
+    monkeypatch.setattr(ColourTask, "score", count)
+    fleet.train({}, every_s=1, rounds=2, strategy="median", max_drop=0.1)
+    of_second_cycle = sorted((size, times) for (number, (_, size)), times in scored.items() if number == 2)
+    assert of_second_cycle == [(8, 3), (8, 3), (20, 1)], "the aggregator still has the score of the earlier model"
+    first, second = (sum(worker.bytes_down for worker in view.workers) for view in fleet.run.snapshot.rounds)
+    assert second < first
+    assert fleet.run.snapshot.comparison_bytes > second
 
 
 def read_warnings(report):
@@ -267,7 +274,7 @@ def read_warnings(report):
 @pytest.mark.parametrize(
     ("data", "options", "examples"),
     [
-        ("test", {}, "20 test"),
+        ("test", {}, "24 held-out"),
         ("val", {}, "30 validation"),
         ("", {}, "24 held-out"),
         ("", {"privacy": "secure-aggregation"}, "the held-out"),
@@ -287,6 +294,7 @@ def test_a_run_keeps_its_initial_model_if_training_ruins_it(fleet, data, options
     assert f"100.0 % → 0.0 % (-100.0 points) on {examples} examples" in warnings["refused-model"]
     assert "`neurofed models run --use 4`" in warnings["refused-model"]
     assert "worse-than-start" not in warnings
+    assert load_version(fleet.run.folder, "best").model_round == 0
 
     with EventLog(fleet.run.folder / "events.jsonl") as log:
         choose_version(fleet.run.checkpoints, log, 4)
@@ -318,6 +326,7 @@ def test_a_cycle_follows_the_workers_labels_unless_the_aggregators_data_contradi
     fleet.resume()
     checked = fleet.run.snapshot.replacement
     assert (checked.before, checked.after) == ((1, 0) if has_test_data else (0, 1))
+    assert load_version(fleet.run.folder, "best").model_round == fleet.run.snapshot.model_round
     assert fleet.run.snapshot.model_round == load_version(fleet.run.folder).model_round == (0 if has_test_data else 4)
 
 

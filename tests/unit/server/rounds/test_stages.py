@@ -17,10 +17,10 @@ from server.rounds.stages import Stage
     ("plan", "options", "stages"),
     [
         (RunPlan(), {}, []),
-        (RunPlan(start="shipped", choice="compared"), {}, ["keep-better"]),
-        (RunPlan(sums_after_training=True), {"strategy": "fedavg"}, ["head-refit", "keep-better"]),
-        (RunPlan(), {"every_s": 60, "data": "own", "max_drop": 0.1}, ["drift", "max-drop", "guard"]),
-        (RunPlan(start="initial"), {}, ["keep-better", "guard"]),
+        (RunPlan(start="shipped", choice="compared"), {}, ["selection"]),
+        (RunPlan(sums_after_training=True), {"strategy": "fedavg"}, ["head-refit", "selection"]),
+        (RunPlan(), {"every_s": 60, "data": "own", "max_drop": 0.1}, ["selection"]),
+        (RunPlan(start="initial"), {}, ["selection"]),
     ],
 )
 def test_the_plan_lists_the_stages(plan, options, stages):

@@ -15,7 +15,6 @@ from neurofed.errors import NotEnoughWorkersError
 from neurofed.v1 import monitor_pb2
 from server.aggregation import rule
 from server.aggregation.fedavg import FEDAVG
-from server.choice.max_drop import ScoreComparison
 from server.fleet.quarantine import Quarantine
 from server.rounds.assignments import AsyncGrid
 from server.rounds.checkpoint import Checkpoint
@@ -504,7 +503,10 @@ def test_a_run_continues_from_the_last_model_that_was_not_worse():
     assert run.models[2] == run.models[1] != free.models[2]
     assert run.models[3] == free.models[2], "with the momentum of round 2"
     assert [state.get("model-of") for state in run.states] == [None, None, 2, None, None]
-    assert _notes(run) == ["round 3: its model is worse, so the run continues from that of round 2"]
+    assert _notes(run) == [
+        "The run keeps the model of round 2, and not that of round 3: accuracy 80.0 % → 70.0 % (-10.0 points) on the "
+        "test examples."
+    ]
     assert [event.round for event in run.of(monitor_pb2.ModelEvaluated)] == [1, 2, 3, 4, 5]
 
 
@@ -534,28 +536,21 @@ def test_workers_start_from_their_state_after_their_last_update_in_the_model():
     assert [config.get("state-round") for _, config, _ in again.sent] == [None, 1]
 
 
-def test_the_gate_can_compare_the_balanced_accuracy_and_says_if_there_is_none():
+def test_the_gate_can_compare_the_balanced_accuracy():
     def test(model):
         return {"accuracy": 0.9, "balanced-accuracy": 0.5 if model.round_number == 2 else 0.8}
 
     how = {"max_drop": 0.1, "max_drop_metric": "balanced-accuracy"}
     assert Run(FlowerGrid("a", "a a"), 2, test=test, max_drop=0.1).models == [1.0, 2.0]
     assert Run(FlowerGrid("a", "a a"), 2, test=test, **how).models == [1.0, 1.0]
-    assert _notes(Run(FlowerGrid("a", "a a"), 2, test=_scored(0, 0.9, 0.9), **how)) == [
-        "round 2: --max-drop has compared accuracy, because no balanced-accuracy was reported"
-    ]
 
 
 def test_a_gate_without_scores_says_so():
     run = Run(FlowerGrid("a", "a a"), 2, test=lambda _: {}, max_drop=0.1)
     assert run.models == [1.0, 2.0]
-    assert _notes(run) == ["round 2: --max-drop cannot check its model, because no held-out example was scored"]
-
-
-@pytest.mark.parametrize(("loss", "worse"), [(1.05, False), (1.2, True), (math.nan, True), (0.5, False)])
-def test_a_loss_is_worse_if_it_is_higher_or_not_a_number(loss, worse):
-    assert ScoreComparison({"loss": 1.0}, {"loss": loss}).is_worse(0.1) == worse
-    assert not ScoreComparison({}, {"loss": loss}).is_worse(0.1)
+    assert _notes(run) == [
+        "The model of round 2 replaces that of round 1, without a comparison: no example was scored."
+    ]
 
 
 # -- what a round may change

@@ -233,6 +233,34 @@ def test_without_a_readable_file_the_runs_decide(runs, content):
     assert path.with_suffix(".json.damaged").exists() == (content is not None)
 
 
+@pytest.mark.parametrize("is_file_lost", [False, True])
+def test_no_deletion_or_lost_file_deploys_a_refused_model(runs, is_file_lost):
+    runs.submit("older", 2)
+    runs.submit("good", 2)
+    runs.submit("bad", **STANDING)
+    runs.train("bad", 2, is_worse=True)
+    shutil.rmtree(runs.folder / "good")
+    runs.in_use.forget("good")
+    assert runs.model is None
+    runs.in_use.observe(runs.read("bad"), 4, 2)  # its next cycle keeps that model
+    for name in (IN_USE_FILE, COPY_FILE) * is_file_lost:
+        (runs.folder / name).unlink()
+    runs.restart()
+    assert runs.model == ("older@2" if is_file_lost else None)
+
+
+@pytest.mark.parametrize("is_of_0_10", [False, True])
+def test_a_guests_run_is_not_deployed(runs, is_of_0_10):
+    runs.restart(stored=False)
+    runs.submit("study", 2)
+    if is_of_0_10:
+        (runs.folder / "study/simulation.json").touch()
+    else:
+        runs.emit("study", m.RunSubmitted(run_id="study", spec=runs.read("study").spec, is_guest=True))
+    runs.restart()
+    assert runs.model is None
+
+
 def test_an_aggregator_for_one_run_leaves_the_choice_alone(runs):
     runs.submit("door", 2)
     runs.restart(stored=False)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import json
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -16,23 +15,18 @@ from neurofed.errors import ConfigError, StorageError
 from neurofed.events.fold import fold_all
 from neurofed.events.log import EventLog, read_events
 from neurofed.events.summary import describe_run_condition
-from neurofed.options.plan import RunPlan
 from neurofed.options.standing import ends_burst
 from neurofed.report.lines import format_standing_run
 from neurofed.storage.disk import DiskSpace
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
 from neurofed.v1.fleet_pb2 import DataOffer
-from server.choice.max_drop import MaxDrop
 from server.fleet.workers import Worker
 from server.models.lineage import Lineage
 from server.models.versions import load_versions, roll_back
 from server.own_data import agree_on_data
 from server.privacy.central import ROUNDS_KEY
 from server.rounds.checkpoint import MODEL_ROUND_KEY, Checkpoint, CheckpointStore
-from server.rounds.evaluation import BackgroundThread, Evaluator, GlobalModel, WorkerScores
-from server.rounds.round import Round
-from server.rounds.stages import StageContext
 from server.runs import validation
 from server.runs.joining import await_run
 from server.runs.waiting import WaitPolicy, plan_retry
@@ -70,6 +64,15 @@ def test_new_examples_count_although_others_were_deleted_and_a_board_is_gone():
     assert waiting.is_over(snapshot)
     assert waiting.create_burst_event(snapshot).examples == {"a": 15, "b": 10, "c": 10}
     snapshot.until_unix_s = 1300
+    assert not waiting.is_over(snapshot)
+
+
+def test_one_corrected_label_begins_a_cycle():
+    waiting, workers, snapshot = after_one_round(new_examples=5)
+    snapshot.until_examples = 35
+    workers[0].data["c"].relabelled = 1
+    assert waiting.is_over(snapshot)
+    snapshot.burst.CopyFrom(waiting.create_burst_event(snapshot))
     assert not waiting.is_over(snapshot)
 
 
@@ -226,21 +229,6 @@ def test_a_wait_that_the_disk_did_not_take_is_written_later(tmp_path, monkeypatc
         log.emit(m.RunPaused(until_unix_s=9))
         assert describe_run_condition(log.snapshot()) == "standing"
     assert [event.seq for event in read_events(tmp_path / "log")] == [1, 2, 3, 4, 5]
-
-
-def test_only_workers_that_scored_both_models_decide():
-    easy, hard = WorkerScores(10, {"accuracy": 0.9}), WorkerScores(10, {"accuracy": 0.2})
-
-    def is_worse(candidate):
-        scorer = Mock(evaluator=Evaluator(None, print, BackgroundThread()))
-        scorer.score_fallback.return_value, scorer.score_at_workers.return_value = {1: easy, 2: hard}, candidate
-        run, plan = RunSpec(max_drop=0.01), RunPlan(rounds=3)
-        current = Round(run, plan, 2, GlobalModel(1, None))
-        MaxDrop(StageContext(run, plan, scorer, None, print)).after_training(current)
-        return current.refusal == "worse"
-
-    assert not is_worse({2: hard})
-    assert is_worse({1: hard})
 
 
 def test_refused_models_do_not_displace_kept_ones(tmp_path):

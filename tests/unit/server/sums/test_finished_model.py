@@ -188,7 +188,7 @@ def test_the_last_sums_are_repeated_for_a_board_that_returns_in_time(tmp_path, d
 
 @pytest.mark.slow
 def test_max_drop_compares_only_the_finished_model_with_round_0(tmp_path, describe, monkeypatch):
-    monkeypatch.setattr("server.choice.max_drop.ScoreComparison.is_worse", lambda *_: True)
+    monkeypatch.setattr("server.choice.trials.find_failed", lambda trials: trials[0])
     fleet = Fleet(tmp_path, describe(TUNED, max_drop=0.1)).train("away", TRAINING)
     assert not fleet.run.snapshot.models_refused
     assert "lack board-5, and so the classes right. So the run keeps the model of round 0" in find_warning(fleet.run)

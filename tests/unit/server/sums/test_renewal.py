@@ -55,9 +55,7 @@ def train(run, grid=None, rounds=0):
 
 
 def test_the_last_model_has_the_sums_of_its_own_stages_and_the_workers_get_all_of_it(start, monkeypatch):
-    monkeypatch.setattr(
-        "server.choice.keep_better.KeepBetter.after_last_round", lambda *_: None
-    )  # the run goes on below
+    monkeypatch.setattr("server.choice.selection.Selection.after_last_round", lambda *_: None)  # the run goes on below
     saved = train(run := start(**LOSSY))
     mean = "layers.statistics.mean"
     assert np.array_equal(saved[0][mean], saved[1][mean])
@@ -239,7 +237,7 @@ def test_the_last_sums_leave_the_frozen_streams_out_unless_there_are_new_clips(t
         replies = [flower.array_records(records) for kind, _, records in grid.seen if kind == SUMS_QUERY]
         return dict(run.checkpoints.newest().model), sum(reply["masked"].count_bytes() for reply in replies if reply)
 
-    monkeypatch.setattr("server.choice.keep_better.KeepBetter.after_last_round", lambda *_: None)
+    monkeypatch.setattr("server.choice.selection.Selection.after_last_round", lambda *_: None)
     model, sent_bytes = train_fused("today")
     monkeypatch.setattr("server.sums.head_refit.HeadRefit._can_keep_frozen_part", lambda *_: False)
     whole_model, whole_bytes = train_fused("whole")
@@ -304,7 +302,7 @@ def test_the_sums_of_a_refused_model_are_pending_until_a_later_burst(tmp_path, m
     boards.train(1)
     write_night(tmp_path / "worker-0", 12, 1)
     with monkeypatch.context() as patch:
-        patch.setattr("server.choice.max_drop.ScoreComparison.is_worse", lambda *_: True)
+        patch.setattr("server.choice.trials.find_failed", lambda trials: trials[0])
         assert int(boards.train(2)[0].statistics.examples) == 36
     assert "because it is worse" in find_sums_warnings(boards.run.snapshot).get("pending-sums", "")
     assert int(boards.train(3)[0].statistics.examples) == 36 + 2 * 12
@@ -334,6 +332,6 @@ def test_a_burst_that_version_0_8_has_begun_is_compared_with_the_same_start(tmp_
             boards.train(4, stop)
         convert(boards.run)
         boards.train(4)
-        results.append((boards.run.snapshot.comparison, dict(boards.run.checkpoints.newest().model)))
+        results.append((boards.run.snapshot.replacement, dict(boards.run.checkpoints.newest().model)))
     assert results[0][0].round == 4
     np.testing.assert_equal(*results)

@@ -24,7 +24,8 @@ from neurofed.report.lines import SnapshotChanges
 from neurofed.report.quality import assess_model, find_warnings
 from neurofed.scoring.score_counts import MAX_MISTAKES, pack_counts
 from neurofed.v1 import monitor_pb2 as m
-from server.choice.max_drop import ScoreComparison
+from neurofed.v1.control_pb2 import RunSpec
+from server.choice.trials import ScorePairs
 from server.fleet.service import FleetService
 from server.rounds.evaluation import combine_scores, create_evaluated_event, merge_scores, read_scores
 from server.runs.run import Run
@@ -291,13 +292,15 @@ def test_a_thousand_classes_stay_small_and_exact():
 
 
 def test_max_drop_can_compare_the_balanced_accuracy():
-    fair, lazy = (combine_scores([read_scores(reply(matrix), ANIMALS)]) for matrix in ([[140, 20], [1, 7]], ALL_DEER))
-    assert not ScoreComparison(fair, lazy).is_worse(0.02)
-    assert ScoreComparison(fair, lazy, "balanced-accuracy").is_worse(0.02)
-    assert ScoreComparison(lazy, fair).is_worse(0.02)
-    assert not ScoreComparison(lazy, fair, "balanced-accuracy").is_worse(0.02)
-    assert ScoreComparison({"accuracy": 0.9}, {"accuracy": 0.5}, "balanced-accuracy").is_worse(0.02)
-    assert not create_evaluated_event(1, lazy, 0.0, 0.0, refused=True).confusion
+    fair, lazy = (read_scores(reply(matrix), ANIMALS) for matrix in ([[140, 20], [1, 7]], ALL_DEER))
+
+    def replaces(current, challenger, metric=""):
+        run = RunSpec(max_drop=0.02, max_drop_metric=metric)
+        return ScorePairs(run, "workers", {1: current}, {1: challenger._replace(examples=current[0])}).decide().replaces
+
+    assert (replaces(fair, lazy), replaces(fair, lazy, "balanced-accuracy")) == (True, False)
+    assert (replaces(lazy, fair), replaces(lazy, fair, "balanced-accuracy")) == (False, True)
+    assert not create_evaluated_event(1, lazy.scores, 0.0, 0.0, refused=True).confusion
 
 
 def test_names_of_classes_stay_text_and_no_axis_goes_past_100_percent():
