@@ -136,7 +136,9 @@ def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__).parse_args()
+    parser = make_parser(__doc__)
+    parser.add_argument("--only-cycles", action="store_true", help="measure only the night and the other camera")
+    options = parser.parse_args()
     torch.set_num_threads(1)
     ledger, seeds = Ledger.open(options.keep), (0,) if options.quick else (0, 1, 2)
     with open_work_folder(options.keep) as work:
@@ -151,6 +153,8 @@ def main() -> None:
             office = PhotoSet.unpack("office31", work).folder
             camera = scenes.plan_new_camera(PhotoSet(office / "amazon"), PhotoSet(office / "webcam"), seed)
             ledger.once({"variant": CAMERA, "seed": seed}, partial(measure_change, camera, seed, settings))
+            if options.only_cycles:
+                continue
             for scene, change in ((NIGHT, night), (CAMERA, camera)):
                 unbalanced = partial(measure_change, change, seed, {"class_sizes": EVEN})
                 ledger.once({"variant": f"{scene}, unbalanced", "seed": seed}, unbalanced)

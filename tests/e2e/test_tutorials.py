@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import json
 import os
 import re
 import shutil
@@ -16,6 +17,7 @@ import socket
 import subprocess
 import sys
 import time
+import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -26,11 +28,12 @@ from support.backbones import write_tiny_resnet
 from support.browser import Look, launch_browser
 from support.common import need
 from support.docker import copy_compose_files, need_engine
-from support.gate_page import GatePage
+from support.gate_page import GatePage, is_night, look_at_gate
 from support.manual import read_section
 from support.testbed.link import Link
 from support.testbed.processes import free_port
 
+import neurofed
 from neuro_engine.models.pretrained import DEFAULT_BACKBONE, find_source
 from workloads.readers.images import read_image
 from workloads.readers.squares import SquareReader
@@ -228,6 +231,107 @@ def test_three_cameras(reader: Reader, port: int) -> None:
     assert not find_frames(frames, sent)
     assert not any(token.encode() in sent for token in tokens)
     assert find_frames(frames[:1], sent + b"odd" + read_image(frames[0]).tobytes())  # the search finds a planted one
+
+
+@pytest.mark.drill
+@pytest.mark.timeout(1800)
+def test_three_cameras_refuse_swapped_labels_until_they_are_corrected(
+    reader: Reader, port: int, record_property
+) -> None:
+    """The labels go through the requests of the labelling pages, without a browser."""
+    need("av", "video")
+    try:
+        find_source(DEFAULT_BACKBONE)
+    except ValueError as error:
+        pytest.skip(f"needs the Hugging Face hub: {error}")
+    (reader.folder / "examples").mkdir()
+    shutil.copy(ROOT / "examples" / "gate_cameras.py", reader.folder / "examples")
+    ten = find_free_ten()
+    here = {"127.0.0.1:9050": f"localhost:{port}", "8554": f"{ten}4", "8080": f"{ten}0", "808$n": f"{ten}$n"}
+    here["' images'"] = "'16 images'"
+    cameras, start, train, night = (block[0] for block in BLOCK.finditer(page("cameras", "Try three cameras", here)))
+    tokens = re.findall(r"operator (\S+)", reader.follow(f"{cameras}\n{start}"))
+    boards, other = (1, 2, 3), {"open": "closed", "closed": "open"}
+
+    def ask(board: int, path: str, fields: object = None) -> dict:
+        headers = {
+            "Authorization": f"Bearer {tokens[board - 1]}",
+            "X-NeuroFed": "1",
+            "Content-Type": "application/json",
+        }
+        body = json.dumps(fields).encode() if fields else None
+        with urllib.request.urlopen(
+            urllib.request.Request(f"http://127.0.0.1:{ten}{board}/{path}", body, headers)
+        ) as got:
+            return json.loads(got.read() or "{}")
+
+    def wait_until(holds) -> None:
+        deadline_s = time.monotonic() + PATIENCE_S
+        while not holds():
+            assert time.monotonic() < deadline_s
+            time.sleep(1)
+
+    def label(*, at_night: bool, swaps: bool = False) -> None:
+        """A model that knows the scene saves few frames, so this also presses "Keep this frame"."""
+        left = dict.fromkeys(boards, 16)
+        while any(left.values()):
+            for board in filter(left.get, boards):
+                if at_night and (live := ask(board, "api/board")["camera"]["live"]):
+                    with contextlib.suppress(urllib.error.HTTPError):  # the frame is gone
+                        ask(board, "api/keep", {"number": live["number"]})
+                frames = {path.name: read_image(path) for path in reader.folder.glob(f"gate-{board}/unlabelled/*.jpg")}
+                for name in [name for name, pixels in frames.items() if is_night(pixels) == at_night][: left[board]]:
+                    seen = look_at_gate(frames[name])
+                    ask(board, "api/label", {"frames": [name], "class": other[seen] if swaps else seen})
+                    left[board] -= 1
+            time.sleep(0.7)
+
+    def await_cycle(number: int) -> dict:
+        events = reader.folder / "runs/gates/events.jsonl"
+        wait_until(lambda: f'"checkpoint_written": {{"round": {number},' in events.read_text())
+        report = neurofed.open_run(events.parent).report
+        record_property(f"cycle {number}", report["bursts"][-1]["text"])
+        kept = report["standing"]["model_round"]
+        wait_until(lambda: all((ask(board, "api/board")["model"] or {}).get("round") == kept for board in boards))
+        return report
+
+    def score_night() -> float:
+        """On new frames, which no model has seen."""
+        folder = reader.folder / "check"
+        for board in () if folder.exists() else boards:
+            with urllib.request.urlopen(f"http://127.0.0.1:{ten}4/{board}") as stream:
+                for number in range(24):
+                    content = b"".join(itertools.takewhile(lambda line: line != b"--frame\r\n", stream))
+                    if jpeg := content.partition(b"\r\n\r\n")[2]:
+                        (file := reader.folder / "frame.jpg").write_bytes(jpeg)
+                        (target := folder / look_at_gate(read_image(file))).mkdir(parents=True, exist_ok=True)
+                        file.rename(target / f"camera{board}frame{number}.jpg")
+        accuracy = neurofed.evaluate(folder, run=neurofed.open_run(reader.folder / "runs/gates")).accuracy
+        record_property("accuracy on new frames of the night", accuracy)
+        return accuracy
+
+    for board, name in itertools.product(boards, other):
+        ask(board, "api/classes", {"class": name})
+    label(at_night=False)
+    reader.follow(train)
+    await_cycle(1)
+    reader.follow(night)
+    label(at_night=True)
+    assert await_cycle(2)["standing"]["model_round"] == 2
+    assert score_night() >= 0.9
+
+    for number in (3, 4):
+        label(at_night=True, swaps=True)
+        assert await_cycle(number)["standing"]["model_round"] == 2
+        wait_until(lambda: all("The boards use gates@2." in ask(board, "api/board")["refusal"] for board in boards))
+
+    for board, name in itertools.product(boards, other):
+        files = (reader.folder / f"gate-{board}" / name).glob("*.jpg")
+        if wrong := [f"{name}/{path.name}" for path in files if look_at_gate(read_image(path)) != name]:
+            ask(board, "api/relabel", {"frames": wrong, "class": other[name]})
+    wait_until(lambda: all(ask(board, "api/board")["model"]["round"] > 4 for board in boards))
+    wait_until(lambda: not any(ask(board, "api/board")["refusal"] for board in boards))
+    assert score_night() >= 0.9
 
 
 def find_free_ten() -> int:

@@ -195,6 +195,7 @@ def test_only_an_operator_makes_the_deployed_model_worse(seed, open_site):
             "absent": rng.choice([(), (), (rng.choice(NODES),)]),
             "crash_at": rng.choice([-1, -1, rng.randrange(16), "ReplacementChecked", "CheckpointWritten"]),
         }
+        followed = site.deployed.partition("@")[0]
         match rng.choice(STEP_KINDS):
             case "run":
                 name = site.submit(**rng.choice([{}, PLAIN, PLAIN | HARMFUL, PLAIN | CONTINUAL]))
@@ -221,6 +222,9 @@ def test_only_an_operator_makes_the_deployed_model_worse(seed, open_site):
                 site.restart()
         watch()
         assert site.score_deployed() == scores[site.deployed]
+        if not site.deployed.startswith(f"{followed}@"):  # the labels with which a run is deployed count as right
+            for file in list(site.folder.glob("[0-9]/*/*/x*")):
+                file.unlink()
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,15 @@ from workloads.readers.images import read_image
 MARKUP = "<img src=x onerror=window.hacked=1>"
 
 
+def is_night(pixels: Any) -> bool:
+    return bool((pixels.max(axis=2) - pixels.min(axis=2)).mean() < 5)  # it is grey
+
+
+def look_at_gate(pixels: Any) -> str:
+    columns = pixels[105:125, 120:200].mean(axis=(0, 2))
+    return "closed" if columns.min() < 0.6 * columns.max() else "open"
+
+
 class GatePage:
     """Changes are made with the mouse and the keys alone. The files are only read, in place of looking at a frame."""
 
@@ -93,9 +102,7 @@ class GatePage:
             return read_image(self._folder / "unlabelled" / ".replaced" / name)
 
     def _is_night(self, name: str) -> bool:
-        pixels = self._read(name)
-        return bool((pixels.max(axis=2) - pixels.min(axis=2)).mean() < 5)  # it is grey
+        return is_night(self._read(name))
 
     def _look_at(self, name: str) -> str:
-        columns = self._read(name)[105:125, 120:200].mean(axis=(0, 2))
-        return "closed" if columns.min() < 0.6 * columns.max() else "open"
+        return look_at_gate(self._read(name))

@@ -134,7 +134,7 @@ def test_a_continual_run_keeps_the_code_of_each_model_that_it_refuses_pins_or_go
     harmless = site.install(HARMLESS)
     run.checkpoints.pin(StoredRun(run.folder).load_checkpoint())
     run = site.train(run, 4)
-    assert site.answers == {1: {RIGHT}, 4: {WRONG}}
+    assert site.answers == {1: {RIGHT}}, "only a hand-out deploys the model of a cycle"
     assert [site.use(run), site.use(run, 1)] == [(4, harmless, WRONG), (1, first, RIGHT)]
     assert run.snapshot.replacement.obstacle == "another version of the package has trained that model"
 

@@ -50,11 +50,11 @@ def restart(worker, folder):
     return load_roster(folder / ROSTER_FILE, None)["gate"]
 
 
-def test_a_deleted_run_stays_gone_and_the_boards_follow_another(folder):
+def test_a_deleted_run_stays_gone_and_no_other_model_is_deployed(folder):
     with manage(folder, restart(board(serves=False), folder)) as runs:
         assert [model.run_id for model in runs.list_models_in_use()] == ["new"]
         runs.delete("new")
-        assert [(model.run_id, model.missing) for model in runs.list_models_in_use()] == [("old", False)]
+        assert not runs.list_models_in_use()
     assert not [path for path in folder.rglob("*") if "new" in path.relative_to(folder).parts]
     with manage(folder) as runs:
         assert [entry.run_id for entry in runs.entries()] == ["old"]
@@ -81,7 +81,7 @@ def test_a_pinned_model_is_protected_and_outlasts_the_followed_run(folder):
             runs.delete("old")
         runs.delete("new")
         runs.unpin_model("")
-        assert [(model.run_id, model.missing) for model in runs.list_models_in_use()] == [("old", False)]
+        assert not runs.list_models_in_use()
 
 
 def test_unfinished_runs_and_their_initial_models_stay(folder):
@@ -136,7 +136,7 @@ def test_an_interrupted_deletion_is_completed_at_the_next_start(folder):
     with manage(folder):
         move_to_trash(folder / "new")
     with manage(folder) as runs:
-        assert [(model.run_id, model.missing) for model in runs.list_models_in_use()] == [("old", False)]
+        assert not runs.list_models_in_use()
     assert [path.name for path in folder.iterdir() if path.is_dir()] == ["old"]
 
 
@@ -155,7 +155,7 @@ def test_a_run_is_deleted_from_a_full_disk(folder, monkeypatch):
         monkeypatch.setattr(os, "open", fail_while_full(os.open))
         monkeypatch.setattr(os, "mkdir", fail_while_full(os.mkdir))
         runs.delete("new")
-    assert read_choices(folder)[""].followed.run_id == "old"
+    assert read_choices(folder) == {}
 
 
 @pytest.mark.parametrize("name", ["", "..", ".", "absent"])

@@ -156,8 +156,7 @@ def test_a_burst_renews_the_sums_if_a_board_has_enough_new_examples_and_none_is_
     examples, is_unknown, notes = burst(4)
     assert (examples, is_unknown) == (first + 2 * 12, False), "the two frames of the other board wait"
     assert "have refitted the head" in notes
-    assert "keeps the model that it began with" in notes
-    assert {model.round_number for model in boards.served} == {0, 3, 4}, "no board predicts with a burst's start"
+    assert {model.round_number for model in boards.served} == {0, 3}, "no board predicts with a burst's start"
     assert len(list((boards.run.folder / "frozen").iterdir())) == 2, "the backbone, and the constants"
 
 
