@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+import weakref
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -149,7 +150,7 @@ class Evaluator:
             emit({}, round_s, 0.0)
 
     def _report(self, model: GlobalModel, *, shows_samples: bool) -> Scores:
-        _, test, validation = self._score_once(model)
+        *_, test, validation = self._score_once(model)
         if shows_samples and self._test:
             self._show(model)
         named = {f"{metrics.VALIDATION}/{name}": score for name, score in validation.scores.items() if "/" not in name}
@@ -158,13 +159,12 @@ class Evaluator:
     def _score_once(self, model: GlobalModel) -> _ScoredModel:
         """The scores of the two models that were asked for last are kept: the current one, and a challenger."""
         key = model.identity, model.round_number
-        scored = next((one for one in self._scored if (one.model.identity, one.model.round_number) == key), None)
+        scored = next((one for one in self._scored if one.arrays() is model.arrays and one.key == key), None)
         if scored is None:
             scores = self._test(model) if self._test else {}
             validation = self._validate(model) if self._validate else WorkerScores(1, {})
-            scored = _ScoredModel(
-                model, WorkerScores(_count_examples(scores) or self._test_examples, scores), validation
-            )
+            test = WorkerScores(_count_examples(scores) or self._test_examples, scores)
+            scored = _ScoredModel(weakref.ref(model.arrays), key, test, validation)
         self._scored = [*(one for one in self._scored if one is not scored), scored][-2:]
         return scored
 
@@ -218,7 +218,10 @@ class WorkerScores(NamedTuple):
 
 
 class _ScoredModel(NamedTuple):
-    model: GlobalModel
+    """The scores of a model. The reference is weak, so that the memory of an old model is freed."""
+
+    arrays: weakref.ref[ArrayRecord]
+    key: Hashable
     test: WorkerScores
     validation: WorkerScores
 

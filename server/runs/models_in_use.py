@@ -266,9 +266,9 @@ class ModelsInUse:
                 choice = self._choices.get(run.spec.data) or _follow(None, run, model)
                 self._choices[run.spec.data] = replace(_add_run(choice, run.run_id), pinned=model)
 
-    def _read_run(self, run_id: str) -> Snapshot | None:
+    def _read_run(self, run_id: str, read: Callable[[Path], Snapshot | None] = summarize_log) -> Snapshot | None:
         try:
-            return summarize_log(self._folder / run_id / EVENTS_FILE)
+            return read(self._folder / run_id / EVENTS_FILE)
         except (NeuroFedError, FileNotFoundError):  # the list of runs has logged the reason
             return None
 
@@ -279,8 +279,8 @@ class ModelsInUse:
         """
         ranked: dict[str, list[tuple[tuple[bool, bool], Snapshot]]] = {}
         for entry in self._list_runs():
-            run = self._read_run(entry.run_id)
-            if run and (entry.round or run.HasField("hand_over")) and not is_guest_run(self._folder / run.run_id, run):
+            run = self._read_run(entry.run_id, _summarize_unless_guest)
+            if run and (entry.round or run.HasField("hand_over")):
                 is_ready = _is_ready(run.spec, entry.round)
                 rank = is_ready and is_standing(run.spec) and not is_over(entry.state), is_ready
                 ranked.setdefault(run.spec.data, []).append((rank, run))
@@ -345,6 +345,10 @@ def _describe_choice(data: str, choice: DataChoice) -> str:
 def _is_own_model(run: Snapshot, model_round: int) -> bool:
     """Whether a run has made this model. That of `--initial` is another run's."""
     return model_round > 0 or read_plan(run).start in ("sums", "shipped")
+
+
+def _summarize_unless_guest(events: Path) -> Snapshot | None:
+    return None if is_guest_run(events) else summarize_log(events)
 
 
 def _awaits_decision(run: Snapshot, saved: Checkpoint) -> bool:

@@ -14,16 +14,17 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from neurofed.errors import RunStateError
+from neurofed.events.log import fold_beginning
 from neurofed.storage.files import convert_write_errors, make_folder
 from neurofed.storage.run_folder import SIMULATION_FILE, STATE_FOLDER
-from neurofed.v1.monitor_pb2 import Snapshot
 
 _RETRY_S = 0.05
 
 
-def is_guest_run(folder: Path, run: Snapshot) -> bool:
-    """Whether a run is not the aggregator's. Up to version 0.10, only the files in its folder tell."""
-    return run.is_guest or (folder / SIMULATION_FILE).exists() or (folder / STATE_FOLDER).exists()
+def is_guest_run(events: Path) -> bool:
+    """Whether the run with this log is not the aggregator's. Up to version 0.10, only the files beside it tell."""
+    has_own_workers = events.with_name(SIMULATION_FILE).exists() or events.with_name(STATE_FOLDER).exists()
+    return has_own_workers or fold_beginning(events).is_guest
 
 
 @contextlib.contextmanager

@@ -24,7 +24,7 @@ from neurofed.errors import (
     RunStateError,
     StoppedError,
 )
-from neurofed.events.log import fold_beginning, read_events
+from neurofed.events.log import read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup
@@ -191,8 +191,7 @@ class RunManager:
                 if run_id in self._runs or is_over(row.entry.state):
                     continue
                 try:
-                    folder = self._folder / run_id
-                    if not self._single_run and is_guest_run(folder, fold_beginning(folder / EVENTS_FILE)):
+                    if not self._single_run and is_guest_run(self._folder / run_id / EVENTS_FILE):
                         continue
                     run = self._open(run_id)
                     if run.log.state != RunState.RUN_STATE_PAUSED:

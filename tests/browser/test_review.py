@@ -82,7 +82,6 @@ def test_a_corrected_label_gives_the_corrected_answer(look, tmp_path, pictures):
             page.locator(f"[data-name$='white-{number}.png'] .pick").click()
         page.keyboard.press("2")
         page.get_by_text("4 changes are not in the model yet. The next training").wait_for()
-        fleet.get_by_role("button", name="Train now").click()
         page.get_by_text("Run gates, round 2").wait_for()
         page.get_by_text("No changes are waiting").wait_for()
         assert ask("white")["classes"][0]["class"] == "open"

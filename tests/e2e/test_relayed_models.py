@@ -90,9 +90,9 @@ def test_a_worse_model_and_other_code_stay_out_behind_a_relay(federation, monkey
     good = tree.do("use").split()[1]
     tree.wait_for(board, good)
 
-    federation.hold_at("worse", "replacement_checked")
+    federation.hold_at("worse", "replacement_checked", 2)  # the first one is against its own round 0
     tree.do("submit", *RUN, *WRONG, "--run-id", "worse")
-    checked = federation.wait_for("worse", "replacement_checked").replacement_checked
+    checked = federation.wait_for("worse", "replacement_checked", 2).replacement_checked
     assert (checked.replaces, checked.before, checked.after, checked.examples) == (False, 1, 0, 16)
     assert tree.ask(board) == good
     federation.release()

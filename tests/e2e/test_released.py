@@ -27,6 +27,7 @@ from neuro_engine.layers import Readout, SpikingLinear
 from neurofed.cli import cli
 from neurofed.events.log import fold_log
 from neurofed.options.plan import has_final_model
+from neurofed.report.data import report_data
 from neurofed.revision import version
 from worker.page.labels import Labeller
 from worker.serving.model import MODEL_FILE, ServedModel
@@ -98,7 +99,32 @@ UNFINISHED = [
 def test_no_unfinished_run_is_left_out() -> None:
     logs = RELEASED.glob("*/runs/*/events.jsonl")
     unfinished = {(log.parents[2].name, log.parent.name) for log in logs if not has_final_model(fold_log(log))}
-    assert unfinished == {(commit, name) for commit, name, *_ in UNFINISHED}
+    of_aggregator = {("63065e5c", "cameras"), ("63065e5c", "cut")}
+    assert unfinished == {(commit, name) for commit, name, *_ in UNFINISHED} | of_aggregator
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("commit", ["63065e5c"])
+def test_an_aggregator_keeps_its_deployed_model_and_its_decisions_and_goes_on(stored: Any) -> None:
+    def do(*arguments: str) -> str:
+        done = stored.command(*arguments, "--address", stored.address)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    stored.start_server("--out", "runs")
+    assert "cameras@4" in do("use")
+    warning = report_data(fold_log(stored.runs / "trial/events.jsonl"))["warnings"][0]["text"]
+    assert "kept the model second@8, and not this run's: accuracy 100.0 % → 50.0 % (-50.0 points) on 10" in warning
+    for name in "ab":
+        own = (f"--name=board-{name}", f"--state-dir=state-{name}", f"--data=cam=site-{name}")
+        stored.wait_for_join(stored.start("worker", "join", stored.address, *own))
+    do("resume", "cameras")
+    checked = stored.wait_for("cameras", "replacement_checked", 2).replacement_checked
+    assert (checked.round, checked.earlier_round, checked.examples) == (8, 4, 10)
+    compared = [event.scores_received for event in stored.events("cameras", "scores_received")][-1]
+    assert compared.metrics["burst/old/examples"] == compared.examples
+    do("resume", "cut")
+    assert stored.wait_for("cut", "run_finished", 2).run_finished.exit_code == 0
 
 
 @pytest.mark.parametrize(("commit", "name", "data", "last"), UNFINISHED)

@@ -190,6 +190,7 @@ def test_the_person_who_gives_the_score_stays_held_out_and_was_never_trained_on(
         own = board.load_round(IMAGES, store, "run", number, holds_out=True, needs_score=True)
         assert (_held(own), len(own.test), own.only_chooses) == ({KEPT[0]}, 6, False)
     assert not caplog.text
+    store = StateStore(tmp_path / "another worker")
     assert not board.load_round(IMAGES, store, "earlier", 1).test
     assert not board.load_round(IMAGES, store, "next", 1, "earlier", needs_score=True).test
 

@@ -81,7 +81,7 @@ def test_a_pinned_model_is_protected_and_outlasts_the_followed_run(folder):
             runs.delete("old")
         runs.delete("new")
         runs.unpin_model("")
-        assert not runs.list_models_in_use()
+        assert [(model.run_id, model.missing) for model in runs.list_models_in_use()] == [("old", False)]
 
 
 def test_unfinished_runs_and_their_initial_models_stay(folder):
