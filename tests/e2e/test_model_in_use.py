@@ -14,6 +14,7 @@ from neurofed.client import AggregatorClient
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 IMAGES = ("--workload", "image-classification", "--preset", "tiny")
+TEST_DATA = ("--data", "camera=tests")
 STANDING = ("--every-s", "9999", "--rounds", "99")
 
 
@@ -54,14 +55,15 @@ def _do(federation: Any, *arguments: str) -> str:
 def _restart(federation: Any, server: Any) -> Any:
     server.kill()
     server.wait()
-    return federation.start_server(listen=federation.address)
+    return federation.start_server(*TEST_DATA, listen=federation.address)
 
 
 def test_the_model_in_use_changes_only_when_it_should(federation: Any) -> None:
     for name in ("camera", "audio"):
         pictures(federation.folder / name, "blue red", 10)
+    pictures(federation.folder / "tests", "blue red", 5, seed=7)  # enough to replace another run's model
     (federation.folder / "empty").mkdir()
-    server, data = federation.start_server(), ("audio=audio", "camera=camera")
+    server, data = federation.start_server(*TEST_DATA), ("audio=audio", "camera=camera")
     board = Board(federation, "board", *data)
 
     def submit(run_id: str, *options: str) -> None:

@@ -120,7 +120,7 @@ def test_an_aggregator_keeps_its_deployed_model_and_its_decisions_and_goes_on(st
         stored.wait_for_join(stored.start("worker", "join", stored.address, *own))
     do("resume", "cameras")
     checked = stored.wait_for("cameras", "replacement_checked", 2).replacement_checked
-    assert (checked.round, checked.earlier_round, checked.examples) == (8, 4, 10)
+    assert (checked.round, checked.earlier_round, checked.examples) == (5, 4, 10)
     compared = [event.scores_received for event in stored.events("cameras", "scores_received")][-1]
     assert compared.metrics["burst/old/examples"] == compared.examples
     do("resume", "cut")

@@ -177,7 +177,7 @@ def test_scores_that_are_none_are_passed_over():
         {"accuracy": 1.0},
         {"num-examples": 3, **{f"n{n}": 1.0 for n in range(80)}},
     ]
-    assert list(map(read_scores, reported)) == [(5, {"accuracy": 0.5}), None, None, None]
+    assert list(map(read_scores, reported)) == [(5, {"accuracy": 0.5}, {}), None, None, None]
 
 
 @pytest.mark.parametrize("table", ["", "file,start,label\n0.mp4,1,a\n1.mp4,1,a\n2.mp4,1,a"])

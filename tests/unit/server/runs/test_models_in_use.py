@@ -252,11 +252,12 @@ def test_no_deletion_or_lost_file_deploys_a_refused_model(runs, is_file_lost):
 @pytest.mark.parametrize("is_of_0_10", [False, True])
 def test_a_guests_run_is_not_deployed(runs, is_of_0_10):
     runs.restart(stored=False)
-    runs.submit("study", 2)
+    runs.submit("study")
     if is_of_0_10:
         (runs.folder / "study/simulation.json").touch()
     else:
         runs.emit("study", m.RunSubmitted(run_id="study", spec=runs.read("study").spec, is_guest=True))
+    runs.train("study", 2)
     runs.restart()
     assert runs.model is None
 

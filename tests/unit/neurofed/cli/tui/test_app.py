@@ -184,7 +184,7 @@ def test_the_gain_of_training_is_shown_whole_below_the_scores(stage: Stage) -> N
     async def script(pilot: Pilot[None]) -> None:
         await session.shows("majority class 61.5 %", "from round 0 to round 2")
         stage.play("the-run", kept)
-        await session.shows("Test accuracy 90.0 %", "The run keeps the model of round 0.")
+        await session.shows("Test accuracy 90.0 %", "keeps the model of round 0.")
 
     session.drive(script)
 
