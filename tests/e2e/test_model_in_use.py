@@ -112,7 +112,7 @@ def test_the_model_in_use_changes_only_when_it_should(federation: Any) -> None:
     assert not list(federation.runs.glob("*/checkpoints/pinned-*"))
 
     # Of two standing runs, the newer one stays in use
-    submit("newer", *STANDING)
+    submit("newer", *STANDING, "--max-drop", "0.9")  # one round scores lower than ten
     federation.wait_for("newer", "run_paused")
     board.wait_for("newer@1")
     _do(federation, "resume", "yard")
