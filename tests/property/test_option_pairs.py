@@ -534,7 +534,8 @@ def assert_resumes_with_the_same_bits(run, tests, done, folder, spy):
 
     def resume():
         checkpoints = folder / "runs/pairs/checkpoints"
-        fallbacks = () if done.checkpoints[last_kept].is_finished else checkpoints.glob("finished-*")
+        needs_fallback = run.initial or not done.checkpoints[last_kept].is_finished
+        fallbacks = checkpoints.glob("finished-*") if needs_fallback else ()
         for file in set(checkpoints.iterdir()) - set(fallbacks):
             file.unlink()
         shutil.copy(folder / f"all-checkpoints/round-{last_kept:06}.safetensors", checkpoints)
