@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from neurofed import metrics
-from neurofed.compat.best_score import find_allowance
 from neurofed.options.plan import read_plan
 from neurofed.options.standing import is_standing
 from neurofed.scoring.best import choose_score, find_best_round, forget_best_rounds
 from neurofed.scoring.rule import Trial, find_failed
+from neurofed.scoring.stored_best import find_allowance
 from neurofed.v1.monitor_pb2 import BestRound, ModelEvaluated, Snapshot
 
 _REMEMBERED_ROUNDS: Final = 4
