@@ -13,6 +13,7 @@ from torch import Tensor, nn
 from torch.autograd.function import once_differentiable
 from torch.func import functional_call
 
+from neuro_engine.built_in import mark_engine_module
 from neuro_engine.engines.deferred import DeferredReads, UnreadNumbers
 from neuro_engine.engines.operand import is_constant
 from neuro_engine.geometry import Geometry
@@ -101,6 +102,7 @@ def _are_equal(first: Tensor | None, second: Tensor | None) -> bool:
     return first.shape == second.shape and torch.allclose(first, second, 0.0, 0.0, equal_nan=True)
 
 
+@mark_engine_module
 class _Call(nn.Module):
     """A function of a module as a module, whose parameters torch can exchange for one call."""
 

@@ -57,6 +57,7 @@ class Pipeline(nn.Module):
         return (outputs,) if unknown_scores is None else (outputs, unknown_scores.float())
 
 
+@mark_workload_module
 class _Surrogate(nn.Module):
     """A surrogate function of SpikingJelly under another class."""
 
