@@ -34,6 +34,7 @@ from server.fleet.roster_file import load_roster
 from server.rounds.checkpoint import CheckpointStore
 from server.runs.index import RunStore
 from server.runs.models_in_use import ModelsInUse
+from worker.continual.corrections import CorrectionCounter
 from worker.continual.turnover import DeletionCounter
 from worker.data.own_data import compute_data_metrics
 from worker.state import StateStore
@@ -138,6 +139,7 @@ READERS = {
     "state/r/begun": _begin_run,
     "state/r/*/round-*": _load_state,
     "state/files-*": lambda path: DeletionCounter(path).count_deleted(path.parent, {}),
+    "state/labels-*": lambda path: CorrectionCounter(path).count_corrected(path.parent, {}),
     "state/own.key": _compute_digest,
     "*.token": JoinToken.read,
     "board/token*.sha256": lambda path: EnrolmentClient("", Path("board.token"), path.parent)._read_unused_token(),

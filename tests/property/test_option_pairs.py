@@ -95,7 +95,7 @@ from workloads.super_resolution.photos import images
 from workloads.task import as_task
 from workloads.tclsta.two_streams import task as tclsta
 from workloads.training import footprint
-from workloads.training.balancing import BalancedLoss
+from workloads.training.balancing import BalancedLoss, create_tuning_loss
 from workloads.training.late_layers import find_frozen_names
 from workloads.training.parameters import load_state, state_arrays
 
@@ -198,7 +198,8 @@ def spy(monkeypatch):
         return result
 
     def step_and_record(self, inputs, *arguments):
-        seen.balanced.add(isinstance(arguments[1], BalancedLoss))
+        is_tuning = getattr(arguments[1], "compute", None) == create_tuning_loss([0], 1).compute
+        seen.balanced.add(is_tuning or isinstance(arguments[1], BalancedLoss))
         seen.steps[seen.round, seen.worker].append((inputs.shape[1], self.precision.name))
         return step(self, inputs, *arguments)
 
