@@ -163,7 +163,9 @@ def test_prometheus_fires_the_alerts_of_the_page_and_clears_them(tmp_path: Path,
     boards = [board(**TROUBLE, quarantined="x"), board("lost", **absent), board("away", **absent, leaving=True)]
     missed = m.RoundView(updates=1, workers=[m.WorkerRound(name="a", state=m.WORKER_STATE_FAILED)])
     boards.append(board("old", state=m.WORKER_STATE_LOST, version="0.9.0", refusal="has neurofed 0.9.0"))
-    standing = [StandingRunHealth(m.Snapshot(run_id="yard", rounds=[missed] * 2), "no space", ["a"], ["horse"])]
+    refused = m.ReplacementChecked(round=2, obstacle="no worker has scored both")
+    yard = m.Snapshot(run_id="yard", rounds=[missed] * 2, plan={"start": "initial"}, replacement=refused)
+    standing = [StandingRunHealth(yard, "no space", ["a"], ["horse"])]
     feeds = SimpleNamespace(boards=lambda: boards, list_expiries=list, viewers=0)
     rules = yaml.safe_load(ALERTS_FILE.read_text())["groups"][0]["rules"]
     shared = {rule["alert"] for rule in rules if rule["expr"].endswith(f'alert="{rule["alert"]}"}})')}
