@@ -43,7 +43,7 @@ def describe_machine(bench: Bench) -> PartResult:
 
 
 @dataclass(frozen=True)
-class Tests:
+class PytestFile:
     """A part of the benchmark: a file of tests."""
 
     subject: str
@@ -67,8 +67,8 @@ class Tests:
 
 
 TESTS = (
-    Tests("the kernels", _TESTS / "property" / "test_fused_kernels.py"),
-    Tests("the graphs", _TESTS / "unit" / "neuro_engine" / "replay"),
-    Tests("the model families", _TESTS / "unit" / "workloads" / "training" / "test_presets_on_gpu.py"),
-    Tests("runs and users' networks", _TESTS / "e2e" / "test_gpu.py"),
+    PytestFile("the kernels", _TESTS / "property" / "test_fused_kernels.py"),
+    PytestFile("the graphs", _TESTS / "unit" / "neuro_engine" / "replay"),
+    PytestFile("the model families", _TESTS / "unit" / "workloads" / "training" / "test_presets_on_gpu.py"),
+    PytestFile("runs and users' networks", _TESTS / "e2e" / "test_gpu.py"),
 )

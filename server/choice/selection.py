@@ -67,7 +67,7 @@ class _BestScore:
 
 
 @dataclass(slots=True, kw_only=True)
-class Selection(Stage):
+class ModelSelection(Stage):
     """Keeps the run's model until a challenger has proved itself.
 
     Attributes:

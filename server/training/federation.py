@@ -23,7 +23,7 @@ from neurofed.v1.fleet_pb2 import HeldOut
 from server.aggregation.base import Model
 from server.aggregation.tree import TREE
 from server.choice.deployment import Deployment
-from server.choice.selection import Selection
+from server.choice.selection import ModelSelection
 from server.models.lineage import Lineage
 from server.models.new_classes import extend_checkpoint
 from server.own_data import expects_no_score
@@ -187,7 +187,7 @@ def _create_stages(
     advise = runner.method.advise_after_run if runner else None
     create: dict[StageName, Callable[[], Stage]] = {
         "head-refit": lambda: HeadRefit(context, runner) if runner else Stage(),
-        "selection": lambda: Selection(
+        "selection": lambda: ModelSelection(
             context=context,
             store=services.checkpoints,
             read_snapshot=services.read_snapshot,

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 from neurofed.options.plan import RunPlan
 from neurofed.v1.control_pb2 import RunSpec
-from server.choice.selection import Selection
+from server.choice.selection import ModelSelection
 from server.rounds.evaluation import BackgroundThread, Evaluator
 from server.rounds.loop import RoundLoop
 from server.rounds.model_parts import ModelParts
@@ -24,7 +24,11 @@ def run_rounds(strategy, grid, start, last_round, emit, save, *, test=None, is_s
         strategy,
         grid,
         save,
-        [Selection(context=context, store=Mock(newest=lambda: start, load_fallback=lambda: None), read_snapshot=None)]
+        [
+            ModelSelection(
+                context=context, store=Mock(newest=lambda: start, load_fallback=lambda: None), read_snapshot=None
+            )
+        ]
         if run.max_drop
         else [],
     )

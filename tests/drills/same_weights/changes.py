@@ -83,6 +83,6 @@ CHANGES = {
     ),
     "keeping an initial model that is better": Change(
         lambda row, notes: row["initial"] != "no" and "keeps the model of round 0" in notes,
-        _replace("server.choice.selection.Selection._decide_cycle", lambda *_: None),
+        _replace("server.choice.selection.ModelSelection._decide_cycle", lambda *_: None),
     ),
 }

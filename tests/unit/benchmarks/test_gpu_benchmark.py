@@ -86,7 +86,7 @@ def test_a_missing_contestant_misses_its_aim():
 def test_tests_that_do_not_pass_are_named(bench):
     file = bench.work / "test_some.py"
     file.write_text("def test_good(): pass\ndef test_bad(): raise ValueError\n")
-    (row,), (target,) = checks.Tests("some", file)(bench)
+    (row,), (target,) = checks.PytestFile("some", file)(bench)
     assert (row["passed"], row["not_passed"], target["met"]) == (1, {"test_bad": "failure"}, False)
 
 

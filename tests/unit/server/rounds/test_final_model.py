@@ -16,7 +16,7 @@ from neurofed.options.plan import RunPlan, read_plan
 from neurofed.report.data import report_data
 from neurofed.v1 import monitor_pb2 as m
 from neurofed.v1.control_pb2 import RunSpec, RunState
-from server.choice.selection import Selection
+from server.choice.selection import ModelSelection
 from server.flower_runtime.app import new_run, run_app
 from server.flower_runtime.grid import ObservedGrid
 from server.models.versions import load_version
@@ -62,7 +62,7 @@ def end_run(folder, correct, plan):
     evaluator = Evaluator(None, log.emit, InlineWork())
     scorer = SimpleNamespace(evaluator=evaluator, score_at_workers=score, name_worker=str, list_workers=set)
     context = StageContext(RunSpec(), read_plan(log.snapshot()), scorer, ModelParts(folder), log.emit)
-    stage = Selection(context=context, store=store, read_snapshot=log.snapshot, advise=advise)
+    stage = ModelSelection(context=context, store=store, read_snapshot=log.snapshot, advise=advise)
     for _ in range(2):  # as after a crash
         stage.after_last_round(len(correct) - 1)
     log.close()

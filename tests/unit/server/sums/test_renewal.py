@@ -55,7 +55,8 @@ def train(run, grid=None, rounds=0):
 
 
 def test_the_last_model_has_the_sums_of_its_own_stages_and_the_workers_get_all_of_it(start, monkeypatch):
-    monkeypatch.setattr("server.choice.selection.Selection.after_last_round", lambda *_: None)  # the run goes on below
+    # The run goes on below
+    monkeypatch.setattr("server.choice.selection.ModelSelection.after_last_round", lambda *_: None)
     saved = train(run := start(**LOSSY))
     mean = "layers.statistics.mean"
     assert np.array_equal(saved[0][mean], saved[1][mean])
@@ -236,7 +237,7 @@ def test_the_last_sums_leave_the_frozen_streams_out_unless_there_are_new_clips(t
         replies = [flower.array_records(records) for kind, _, records in grid.seen if kind == SUMS_QUERY]
         return dict(run.checkpoints.newest().model), sum(reply["masked"].count_bytes() for reply in replies if reply)
 
-    monkeypatch.setattr("server.choice.selection.Selection.after_last_round", lambda *_: None)
+    monkeypatch.setattr("server.choice.selection.ModelSelection.after_last_round", lambda *_: None)
     model, sent_bytes = train_fused("today")
     monkeypatch.setattr("server.sums.head_refit.HeadRefit._can_keep_frozen_part", lambda *_: False)
     whole_model, whole_bytes = train_fused("whole")
