@@ -276,7 +276,13 @@ def nearest(got: str, known: Iterable[str]) -> str:
         For example `did you mean 'core20_28nm'? (known: core20_28nm, single_core)`.
     """
     names = sorted(known)
+    hint = f"did you mean {close!r}? " if (close := find_nearest(got, names)) else ""
+    return f"{hint}(known: {', '.join(names) or 'none'})"
+
+
+def find_nearest(got: str, known: Iterable[str]) -> str:
+    """The known name that is most similar to an unknown one; empty if none is."""
+    names = sorted(set(known))
     parts = [name for name in names if got in re.split(r"[-_.]", name) or (len(got) > 2 and name.startswith(got))]
     close = parts if len(parts) == 1 else difflib.get_close_matches(got, names, n=1, cutoff=0.65)
-    hint = f"did you mean {close[0]!r}? " if close else ""
-    return f"{hint}(known: {', '.join(names) or 'none'})"
+    return close[0] if close else ""

@@ -85,4 +85,5 @@ class PredictionCost(Stage):
         with suppress(ValueError):  # the workers have a chip's file of their own
             chip = Chip.load(name)
         figures = asdict(compute_operation_energy(tally, chip))
+        figures["spike_rate"] = tally.trace.mean_spike_rate()
         return PredictionsCounted(round=model.round_number, examples=tally.trace.samples, chip=name, **figures)

@@ -34,6 +34,8 @@ Count: TypeAlias = Annotated[int, Range(1)]
 Rounds: TypeAlias = Annotated[int, Range(1, 2**31 - 1)]
 Epochs: TypeAlias = Annotated[int, Range(1, 1_000_000)]
 NonNegative: TypeAlias = Annotated[float, Range(0.0)]
+PARTITION_OF_SETTING = {"alpha": "dirichlet", "min_partition_size": "dirichlet", "classes_per_worker": "classes"}
+"""The settings that only one partition reads."""
 PlainText: TypeAlias = Annotated[str, NeverOpened()]
 """A text that is no path, URL or module's name. Other texts of a run need the consent of each worker's owner."""
 _DROP_FACTOR = 5
@@ -116,8 +118,8 @@ class DatasetSettings(TrainSettings):
     @property
     def unused_settings(self) -> dict[str, str]:
         """Also the parameters of the partitions that are not chosen."""
-        needs = {"alpha": "dirichlet", "min_partition_size": "dirichlet", "classes_per_worker": "classes"}
-        others = {key: f"without workload.partition={name}" for key, name in needs.items() if name != self.partition}
+        needs = PARTITION_OF_SETTING.items()
+        others = {key: f"without workload.partition={name}" for key, name in needs if name != self.partition}
         return super().unused_settings | others
 
 

@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from neurofed.errors import ConfigError, UnknownNameError, nearest
+from neurofed.errors import ConfigError, UnknownNameError
 from neurofed.system.siblings import SIBLING_PACKAGES, import_siblings
 
 import_siblings(*SIBLING_PACKAGES)
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from torch import nn
 
     from neurofed.api.stored import Run
+    from workloads.torch_module import ModuleWorkload
 
 __all__ = ["define_workload", "federate"]
 
@@ -53,27 +54,40 @@ def federate(model: nn.Module | Callable[..., nn.Module], clients: Any, test: An
         ConfigError: naming the argument that is wrong; nothing was trained.
         RunError: if the run failed.
     """
-    from neurofed.api.options import MoreOptions  # an entry point's module needs only `define_workload`
-    from neurofed.api.training import run
+    from neurofed.api.training import run  # an entry point's module needs only `define_workload`
 
+    workload = define_workload(model, clients, test, **pop_definition(options))
+    return run(workload, **to_run_arguments(workload, options, "federate"))
+
+
+def pop_definition(options: dict[str, Any]) -> dict[str, Any]:
+    """Take those options of `federate` that go to `define_workload`."""
     arguments = _list_keywords(define_workload)
     arguments.remove("strategy")  # the run takes the object itself, and not a copy
     if isinstance(options.get("optimizer"), str):  # a setting, which the run records
         arguments.remove("optimizer")
-    workload = define_workload(model, clients, test, **_pop_all(options, arguments))
-    run_options = [*_list_keywords(run), *MoreOptions.__annotations__]
+    return _pop_all(options, arguments)
+
+
+def to_run_arguments(workload: ModuleWorkload, options: dict[str, Any], caller: str) -> dict[str, Any]:
+    """The other options of `federate` as arguments of `run`. A `ConfigError` names a wrong one, and the `caller`."""
+    from neurofed.api.options import MoreOptions
+    from neurofed.api.suggestions import suggest_argument
+    from neurofed.api.training import run
+
+    options, run_options = dict(options), [*_list_keywords(run), *MoreOptions.__annotations__]
     names = [field.name for field in dataclasses.fields(workload.presets["small"]) if field.name != "per_round"]
     # A model's function keeps its own argument of such a name, as for a population code
-    of_model = {"client_dropout", "deadline_s", "population", "ray"}.intersection(names)
+    of_model = {"client_dropout", "deadline_s", "population", "ray", "score_every"}.intersection(names)
     chosen = _pop_all(options, [name for name in run_options if name not in of_model])
     settings = {f"workload.{name}": format_setting(name, value) for name, value in _pop_all(options, names).items()}
-    if options:
-        name = next(iter(options))
-        raise UnknownNameError(f"federate has no option {name!r}: {nearest(name, [*arguments, *run_options, *names])}")
+    for name, value in options.items():
+        advice = suggest_argument(name, value, [*_list_keywords(define_workload), *run_options, *names])
+        raise UnknownNameError(f"{caller} has no option {name!r}: {advice}")
     given = chosen.pop("settings", None) or {}
     if repeated := settings.keys() & given:
         raise ConfigError(f"{min(repeated)} is given twice, as an argument and in settings: remove one")
-    return run(workload, settings={**given, **settings} if isinstance(given, dict) else given, **chosen)
+    return {"settings": {**given, **settings} if isinstance(given, dict) else given, **chosen}
 
 
 def _list_keywords(function: Callable[..., object]) -> list[str]:

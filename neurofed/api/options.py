@@ -26,6 +26,7 @@ class MoreOptions(TypedDict, total=False):
     device: str
     """Only of `neurofed.run`."""
     # `make protos` writes the following lines from `neurofed.options.spec.OPTIONS`.
+    score_every: int
     initial: str
     privacy: str
     selection: str
@@ -124,6 +125,8 @@ def build_spec(options: Mapping[str, object], settings: Settings | None) -> RunS
     for name, value in options.items():
         if name not in values:
             raise UnknownNameError(f"a run has no option {name!r}: {nearest(name, values)}")
+        if isinstance(value, list):
+            raise ConfigError(f"{name}: expected one value, got {value!r:.60}: neurofed.study trains a run for each")
         if value is not None:
             values[name] = parse(name, type(values[name]), to_python_value(value))
     run = spec.create_spec(values, _format_settings(settings or {}))

@@ -119,7 +119,7 @@ def simulate_run(
             )
     finally:
         run.finish_interrupted()
-        _store_module_state(local_run.folder)
+        store_module_state(local_run.folder)
     if raised:
         raise raised[0]
     return snapshot
@@ -142,7 +142,7 @@ def _borrow_process() -> Iterator[None]:
         device.use("cpu")
 
 
-def _store_module_state(folder: Path) -> None:
+def store_module_state(folder: Path) -> None:
     """Store the weights under the module's names, because a later process may not have the workload."""
     run = Run(folder)
     if isinstance(workload := registry.load(run.report["workload"]), ModuleWorkload):

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
 import signal
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias, Unpack
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, Unpack
 
 from neurofed import errors
 from neurofed.api.baselines import train_with_progress
@@ -28,6 +29,7 @@ from neurofed.api.options import (
 from neurofed.api.participation import TIMEOUTS, Participation, parse_participation
 from neurofed.api.run_folder import find_event_log
 from neurofed.api.stored import Run
+from neurofed.api.suggestions import suggest_argument
 from neurofed.client import AggregatorClient
 from neurofed.errors import ConfigError
 from neurofed.events.fold import fold
@@ -125,71 +127,145 @@ def run(
         RunError: if the run failed, or was stopped by somebody else.
         UnfitError: if this machine does not have the device.
     """
-    import_siblings(*SIBLING_PACKAGES)
-    from workloads import registry
+    return RunRequest(**locals()).train()
 
-    provided = _find_provided(workload)
-    if provided and resume:
-        from neurofed.api.simulated_run import match_stored_run
 
-        provided = match_stored_run(provided, find_event_log(Path(out), str(resume)).parent)
-    with registry.provide(provided), contextlib.ExitStack() as connections:
+@dataclass(frozen=True)
+class RunRequest:
+    """The arguments of `run`. With `simulates`, the clients are simulated even if the workload is installed."""
+
+    workload: str | Workload[Any]
+    preset: str | None
+    workers: int | None
+    rounds: int
+    seed: int
+    chip: StrPath | Sequence[StrPath] | None
+    codec: str | None
+    strategy: str | OwnRule | OwnSelection | Strategy
+    settings: Settings | None
+    data: Mapping[str, StrPath] | None
+    out: StrPath
+    run_id: str
+    resume: StrPath
+    baselines: bool
+    http: str | int
+    progress: Progress
+    per_round: int
+    client_dropout: float
+    deadline_s: float
+    population: StrPath | Mapping[str, Any] | None
+    ray: str | None
+    options: Mapping[str, Any]
+    simulates: bool = False
+
+    @classmethod
+    def for_simulation(cls, workload: str | Workload[Any], arguments: Mapping[str, Any]) -> RunRequest:
+        """The request of `run(workload, **arguments)`, with simulated clients."""
+        bound = inspect.signature(run).bind(workload, **arguments)
+        bound.apply_defaults()
+        return cls(**bound.arguments, simulates=True)
+
+    def check(self) -> None:
+        """Raise the errors that `train` would raise before its first round, except those of Ray."""
+        with contextlib.ExitStack() as stack:
+            replace(self, ray=None)._prepare(stack)
+
+    def train(self) -> Run:
+        """See `run`."""
+        with contextlib.ExitStack() as stack:
+            local_run, provided, devices, in_process = self._prepare(stack)
+            try:
+                if in_process:
+                    _train_here(local_run, devices, self.progress, on_ray=bool(self.ray))
+                else:
+                    _train_in_processes(local_run, str(self.http), devices, self.progress)
+            except KeyboardInterrupt:
+                if not (local_run.folder / EVENTS_FILE).exists():  # it had not begun
+                    raise
+                raise KeyboardInterrupt(f"the run was stopped; {_format_resume_hint(local_run, provided)}") from None
+            add_held_out_samples(local_run)
+        return _open_finished_run(local_run, provided, self.progress)
+
+    def _prepare(self, stack: contextlib.ExitStack) -> _Prepared:
+        """Check the run. Its workload and its connection to Ray last as long as `stack`."""
+        import_siblings(*SIBLING_PACKAGES)
+        from workloads import registry
+
+        provided = _find_provided(self.workload)
+        if provided and self.resume:
+            from neurofed.api.simulated_run import match_stored_run
+
+            provided = match_stored_run(provided, find_event_log(Path(self.out), str(self.resume)).parent)
+        stack.enter_context(registry.provide(provided))
         try:
-            _check_switches(progress, baselines)
-            name = getattr(workload, "name", workload)
-            data_name, data_folder = _split_data_option(data)
-            preset = _choose_preset(name, settings, None if resume else data_folder) if preset is None else preset
-            chips = parse_chips(choose_chip(name, preset) if chip is None else chip)
-            chosen: dict[str, object] = {"preset": preset, "workers": workers, "rounds": rounds, "seed": seed}
-            own = _wrap_strategy(strategy)
-            in_process = bool(provided or own or ray)
-            chosen |= {"codec": codec, "strategy": own.name if own else strategy, "data": data_name}
-            chosen |= {"workload": name, "chip": chips[0] if len(chips) == 1 else ""}
-            devices = find_devices(parse_devices(str(options.pop("device", "cpu")), several=not in_process))
-            if workers is None and not resume:
-                chosen["workers"] = _count_clients(workload, data_folder)
-            clients = parse_participation(per_round, client_dropout, deadline_s, population)
-            _check_participation(clients, in_process=in_process, resumes=bool(resume))
-            run_spec = build_spec(*clients.select({**chosen, **options}, settings))
-            described = clients.describe_population(run_spec, chips)
-            folder = Path(out)
-            if resume:
-                _require_only_resume(run_spec, run_id, {"workload": workload, "strategy": strategy})
-                found = find_event_log(folder, str(resume)).parent
-                folder, resume = found.parent, found.name
-            if in_process:
-                connections.enter_context(_show_survey(progress))
-                _check_simulation(provided, own, None if resume else run_spec, str(http))
-            connections.enter_context(_connect_to_ray(ray, devices))
-            local_run = prepare_local_run(
-                run_spec,
-                chips,
-                folder,
-                run_id=run_id,
-                resume=str(resume),
-                data_folder=data_folder,
-                baselines=baselines,
-                devices=devices,
-                strategy=own,
-                simulation_processes=1 if in_process else 0,
-            )
-            local_run = replace(
-                local_run, per_round=clients.per_round, deadline_s=clients.deadline_s, population=described
-            )
-            _warn_of_ignored(local_run, provided, in_process=in_process)
+            return self._check_arguments(provided, stack)
         except errors.NeuroFedError as error:
             raise error.with_traceback(None) from None  # its text says it all
-        try:
-            if in_process:
-                _train_here(local_run, devices, progress, on_ray=bool(ray))
-            else:
-                _train_in_processes(local_run, str(http), devices, progress)
-        except KeyboardInterrupt:
-            if not (local_run.folder / EVENTS_FILE).exists():  # it had not begun
-                raise
-            raise KeyboardInterrupt(f"the run was stopped; {_format_resume_hint(local_run, provided)}") from None
-        add_held_out_samples(local_run)
-    return _open_finished_run(local_run, provided, progress)
+
+    def _check_arguments(self, provided: Workload[Any] | None, stack: contextlib.ExitStack) -> _Prepared:
+        workload, preset, resume, options = self.workload, self.preset, self.resume, dict(self.options)
+        _check_switches(self.progress, self.baselines)
+        name = getattr(workload, "name", workload)
+        _require_known_options(options, name)
+        data_name, data_folder = _split_data_option(self.data)
+        preset = _choose_preset(name, self.settings, None if resume else data_folder) if preset is None else preset
+        chips = parse_chips(choose_chip(name, preset) if self.chip is None else self.chip)
+        chosen: dict[str, object] = {"preset": preset, "workers": self.workers, "rounds": self.rounds}
+        own = _wrap_strategy(self.strategy)
+        in_process = bool(provided or own or self.ray or self.simulates)
+        chosen |= {"seed": self.seed, "codec": self.codec, "strategy": own.name if own else self.strategy}
+        chosen |= {"data": data_name, "workload": name, "chip": chips[0] if len(chips) == 1 else ""}
+        devices = find_devices(parse_devices(str(options.pop("device", "cpu")), several=not in_process))
+        if self.workers is None and not resume:
+            chosen["workers"] = _count_clients(workload, data_folder)
+        clients = parse_participation(self.per_round, self.client_dropout, self.deadline_s, self.population)
+        _check_participation(clients, in_process=in_process, resumes=bool(resume))
+        run_spec = build_spec(*clients.select({**chosen, **options}, self.settings))
+        described = clients.describe_population(run_spec, chips)
+        folder = Path(self.out)
+        if resume:
+            _require_only_resume(run_spec, self.run_id, {"workload": workload, "strategy": self.strategy})
+            found = find_event_log(folder, str(resume)).parent
+            folder, resume = found.parent, found.name
+        if in_process:
+            stack.enter_context(_show_survey(self.progress))
+            _check_simulation(provided, own, None if resume else run_spec, str(self.http))
+        stack.enter_context(_connect_to_ray(self.ray, devices))
+        local_run = prepare_local_run(
+            run_spec,
+            chips,
+            folder,
+            run_id=self.run_id,
+            resume=str(resume),
+            data_folder=data_folder,
+            baselines=self.baselines,
+            devices=devices,
+            strategy=own,
+            simulation_processes=1 if in_process else 0,
+        )
+        local_run = replace(local_run, per_round=clients.per_round, deadline_s=clients.deadline_s, population=described)
+        _warn_of_ignored(local_run, provided, in_process=in_process)
+        return _Prepared(local_run, provided, devices, in_process)
+
+
+class _Prepared(NamedTuple):
+    """A checked run. `provided` is its workload, if other processes cannot find that."""
+
+    local_run: LocalRun
+    provided: Workload[Any] | None
+    devices: Sequence[str]
+    in_process: bool
+
+
+def _require_known_options(options: Mapping[str, object], workload: object) -> None:
+    from workloads import registry
+
+    for name in options.keys() - MoreOptions.__annotations__.keys():
+        known = [*inspect.signature(run).parameters.keys() - {"options"}, *MoreOptions.__annotations__]
+        advice = suggest_argument(
+            name, options[name], known, [registry.load(spec.resolve_workload_name(str(workload)))]
+        )
+        raise errors.UnknownNameError(f"a run has no option {name!r}: {advice}")
 
 
 def _connect_to_ray(address: str | None, devices: Sequence[str]) -> contextlib.AbstractContextManager[None]:
@@ -325,10 +401,12 @@ def _train_in_processes(local_run: LocalRun, http: str, devices: Sequence[str], 
 
 def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress, *, on_ray: bool) -> None:
     """Train to the end of the run, with the aggregator in this process."""
-    from neurofed.api.simulated_run import simulate_baselines, simulate_run
+    from neurofed.api.simulated_run import simulate_baselines, simulate_run, store_module_state
 
     completed = local_run.completed
-    if not completed:
+    if completed:  # its process may have been killed just before this step
+        store_module_state(local_run.folder)
+    else:
         changes = SnapshotChanges()
         if local_run.resumed:
             _report_progress(changes, fold_log(local_run.folder / EVENTS_FILE), False)

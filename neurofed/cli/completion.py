@@ -37,7 +37,8 @@ def _list_presets(ctx: click.Context) -> Iterable[str]:
     named = (
         None if ctx.get_parameter_source("workload") is click.ParameterSource.DEFAULT else ctx.params.get("workload")
     )
-    return sorted({name for one in ([registry.load(named)] if named else registry.load_all()) for name in one.presets})
+    workloads = map(registry.load, named if isinstance(named, tuple) else [named]) if named else registry.load_all()
+    return sorted({name for one in workloads for name in one.presets})
 
 
 def _list_chips(_: click.Context) -> Iterable[str]:

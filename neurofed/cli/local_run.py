@@ -32,11 +32,12 @@ from neurofed.v1.monitor_pb2 import Snapshot
 
 
 class RunEnd(NamedTuple):
-    """How a run has ended: its exit code, its report as JSON if that was asked for, and advice on using its model."""
+    """How a run has ended: its exit code, its report as JSON if asked for, advice on its model, and why it failed."""
 
     exit_code: int
     report: str = ""
     next_steps: str = ""
+    reason: str = ""
 
 
 def split_options(
@@ -160,7 +161,7 @@ def finish_run(
         processes: number of processes for the baselines; 0 means this one, and None one for each core.
         simulation: the results of a simulation, which are returned with the report.
     """
-    folder, end = local_run.folder, RunEnd(snapshot.exit_code)
+    folder, end = local_run.folder, RunEnd(snapshot.exit_code, reason=snapshot.reason)
     if not snapshot.exit_code:
         add_held_out_samples(local_run)
     if local_run.baselines and not (snapshot.exit_code or snapshot.unfinished_round):

@@ -28,21 +28,6 @@ class WideRange(click.IntRange):
         return super()._describe_range().replace(str(2**64 - 1), "2^64-1").replace(str(2**63), "2^63")
 
 
-class IntList(click.ParamType[tuple[int, ...]]):
-    """Whole numbers with commas between them."""
-
-    name = "integers"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[int, ...]:
-        """The numbers, in their order."""
-        if isinstance(value, tuple):
-            return value
-        try:
-            return tuple(map(int, str(value).split(",")))
-        except ValueError:
-            self.fail(f"{value!r} is not a valid integer, or a list such as 0,1,2.", param, ctx)
-
-
 COUNT = click.IntRange(1, 10**9)
 """A number of things that takes neither time nor memory."""
 DURATION_S = FloatRange(0, math.inf)

@@ -12,10 +12,10 @@ from click.core import ParameterSource
 
 from neurofed.cli import numbers
 from neurofed.cli.completion import RUN_OPTION_COMPLETERS, complete_runs
+from neurofed.cli.lists import ListOf
 from neurofed.errors import ConfigError
 from neurofed.local_fleet import parse_devices
 from neurofed.options import spec
-from neurofed.options.settings import find_field
 from neurofed.security.options import Security
 from neurofed.system import log
 from neurofed.v1.control_pb2 import RunSpec
@@ -23,6 +23,8 @@ from neurofed.v1.control_pb2 import RunSpec
 F = TypeVar("F", bound=Callable[..., Any])
 
 _MAX_SUGGESTED_RUNS = 5
+_WITH_COMMAS = ("chip", "data", "initial")
+"""One value of these options may have a comma."""
 _OTHER_OPTION_SECTIONS = {
     **dict.fromkeys(("settings", "out", "run_id", "resume"), spec.HelpSection.COMMON),
     **dict.fromkeys(("clients", "per_round", "processes", "population", "deadline_s"), spec.HelpSection.SIMULATION),
@@ -57,17 +59,16 @@ class RunCommand(click.Command):
     """A command with the options of a run, whose help has sections."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """If an unknown option is a workload's setting, such as `--lr`, the error says how to set it."""
+        """If an unknown option is a setting, such as `--lr` or `--mu`, the error says how to set it."""
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
+            from neurofed.api.suggestions import find_setting
             from workloads import registry
 
-            presets = [values for one in registry.load_all() for values in one.presets.values()]
-            keys = {key for values in presets for key in getattr(values, "__dataclass_fields__", ())}
-            if not (key := find_field(error.option_name.lstrip("-"), keys)):
+            if not (key := find_setting(error.option_name.lstrip("-"), registry.load_all())):
                 raise
-            advice = f"No such option {error.option_name!r}. It is a setting: use --set workload.{key}=VALUE"
+            advice = f"No such option {error.option_name!r}. It is a setting: use --set {key}=VALUE"
             raise click.UsageError(advice, ctx) from None
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -84,8 +85,8 @@ class RunCommand(click.Command):
                     formatter.write_dl(its_rows)
 
 
-def run_option(name: str, **changes: Any) -> Callable[[F], F]:
-    """One option of `spec.OPTIONS`. `changes` replace its `help`, `metavar` or `type`."""
+def run_option(name: str, *, takes_list: bool = False, **changes: Any) -> Callable[[F], F]:
+    """One option of `spec.OPTIONS`. `changes` replace its `help`, `metavar` or `type`. A flag takes no list."""
     option = spec.OPTIONS[name]
     flag = f"--{option.key}/--no-{option.key}" if option.default is True else f"--{option.key}"
     attributes: dict[str, Any] = {"help": option.help, "metavar": option.metavar or None, **changes}
@@ -94,10 +95,12 @@ def run_option(name: str, **changes: Any) -> Callable[[F], F]:
         attributes["is_flag"] = True
     elif option.limit and not isinstance(option.default, str):
         attributes["help"] += f" Range: {option.limit.expected.format(workers='--workers')}."
+    if takes_list and not isinstance(option.default, bool):
+        attributes["type"] = ListOf(click.types.convert_type(type(option.default)), splits=name not in _WITH_COMMAS)
     return click.option(flag, default=option.default, show_default=bool(option.default), **attributes)
 
 
-def run_options(function: F, *, left_out: Container[str] = ("chip", "data")) -> F:
+def run_options(function: F, *, left_out: Container[str] = ("chip", "data"), takes_lists: bool = False) -> F:
     """The options of a run, except those whose form depends on the command."""
     function = click.option(
         "--set",
@@ -108,24 +111,27 @@ def run_options(function: F, *, left_out: Container[str] = ("chip", "data")) -> 
     )(function)
     for name in reversed(list(spec.OPTIONS)):
         if name not in left_out:
-            function = run_option(name)(function)
+            function = run_option(name, takes_list=takes_lists)(function)
     return function
 
 
 def local_run_options(function: F) -> F:
     """The options of commands that start the workers themselves: `run` and `simulate`."""
     options: tuple[Callable[[F], F], ...] = (
-        functools.partial(run_options, left_out=("chip", "data", "seed")),
+        functools.partial(run_options, left_out=("chip", "data", "seed"), takes_lists=True),
         run_option(
             "seed",
-            type=numbers.IntList(),
+            takes_list=True,
             metavar="SEED[,SEED...]",
-            help=f"{spec.OPTIONS['seed'].help} With a list such as 0,1,2, each seed gets a run NAME-seedN, and the "
-            "command prints their means.",
+            help=f"{spec.OPTIONS['seed'].help} With a list such as 0,1,2, each seed gets a run, and the command "
+            "prints their means.",
         ),
-        run_option("chip", help="Chip to emulate. With a list A,B,... the workers take the chips in turn."),
+        run_option(
+            "chip", takes_list=True, help="Chip to emulate. With a list A,B,... the workers take the chips in turn."
+        ),
         run_option(
             "data",
+            takes_list=True,
             metavar="[NAME=]FOLDER",
             help="Train on local data from FOLDER/worker-0, FOLDER/worker-1 and so on; see `neurofed data split`. "
             "The kind of the files decides the workload and the preset, unless you name them.",

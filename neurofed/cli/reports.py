@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +21,7 @@ if TYPE_CHECKING:
     from neurofed.report.data import JsonObject
     from neurofed.report.parts import Table as ReportTable
 
+_FILE = click.Path(dir_okay=False, path_type=Path)
 _MAX_RUN_COLUMNS = 4
 """More runs do not fit a terminal, so their means stand for them."""
 
@@ -72,6 +72,16 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
     type=click.Path(dir_okay=False, allow_dash=True, path_type=Path),
     help="Write the means and deviations over seeds to FILE; - is the standard output.",
 )
+@click.option("--latex", type=_FILE, help="Write the table of the means to FILE, for LaTeX.")
+@click.option(
+    "--curves", type=_FILE, help="Draw the score by round, with a band over the seeds, into FILE, an SVG image."
+)
+@click.option("--classes", type=_FILE, help="Draw each client's examples by class into FILE, an SVG image.")
+@click.option(
+    "--target",
+    type=float,
+    help="Count the rounds until this accuracy, such as 0.8, or else this loss. Default: the best that all reached.",
+)
 @click.option(
     "--plot",
     type=click.Path(dir_okay=False, path_type=Path),
@@ -79,31 +89,46 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
 )
 @json_option
 def compare(
-    runs: tuple[str, ...], out: Path, html: Path | None, csv: Path | None, plot: Path | None, as_json: bool
+    runs: tuple[str, ...],
+    out: Path,
+    html: Path | None,
+    csv: Path | None,
+    latex: Path | None,
+    curves: Path | None,
+    classes: Path | None,
+    target: float | None,
+    plot: Path | None,
+    as_json: bool,
 ) -> None:
     """Compare the settings, quality and cost of runs.
 
-    RUN is the name of a run in --out, or the path of its folder. Runs that differ only in their seed are averaged.
+    RUN is the name of a run or a study in --out, or the path of its folder.
+    Runs that differ only in their seed are averaged.
     """
-    if len(runs) < 2:
+    from neurofed.api.studies.folder import find_study
+
+    if len(runs) < 2 and not find_study(out, runs[0]):
         raise click.UsageError(f"expected at least two runs, got {len(runs)}")
-    if plot and plot.suffix.lower() != ".svg":
-        raise click.UsageError(f"--plot: expected a name that ends in .svg, got {plot.name!r}")
+    for option, image in (("--plot", plot), ("--curves", curves), ("--classes", classes)):
+        if image and image.suffix.lower() != ".svg":
+            raise click.UsageError(f"{option}: expected a name that ends in .svg, got {image.name!r}")
     prints_csv = csv == Path("-")
     if prints_csv and as_json:
         raise click.UsageError("--json and --csv - both use the standard output: give --csv a file")
+    from neurofed.api.studies.results import compare_stored_runs
     from neurofed.report.comparison_html import render_comparison
-    from neurofed.report.seed_plot import draw_plot
+    from neurofed.report.seed_latex import format_latex
+    from neurofed.report.seed_plot import draw_classes, draw_curves, draw_plot
     from neurofed.report.seed_tables import format_csv
     from neurofed.storage.files import write_atomically
     from neurofed.storage.modes import PUBLIC
 
-    data = compare_stored_runs(out, runs)
-    written = []
-    for path, render in ((html, render_comparison), (None if prints_csv else csv, format_csv), (plot, draw_plot)):
-        if path:
-            write_atomically(path, render(data).encode(errors="replace"), PUBLIC)
-            written.append(path)
+    data = compare_stored_runs(out, runs, target)
+    files = [(html, render_comparison), (None if prints_csv else csv, format_csv), (latex, format_latex)]
+    files += [(plot, draw_plot), (curves, draw_curves), (classes, draw_classes)]
+    written = {path: render(data) for path, render in files if path}
+    for path, text in written.items():
+        write_atomically(path, text.encode(errors="replace"), PUBLIC)
     if as_json:
         click.echo(json.dumps(data, allow_nan=False))
     elif prints_csv:
@@ -114,25 +139,14 @@ def compare(
             click.echo(path)
 
 
-def compare_stored_runs(out: Path, runs: Sequence[str]) -> JsonObject:
-    """The result of `compare_runs` for names of runs in `out`, or paths of their folders."""
-    from neurofed.events.log import fold_log
-    from neurofed.report import report_data
-    from neurofed.report.comparison import compare_runs, read_simulation_options
-
-    logs = [find_event_log(out, run) for run in runs]
-    reports = [report_data(fold_log(log)) for log in logs]
-    return compare_runs(reports, [read_simulation_options(log.parent) for log in logs])
-
-
 def print_means(data: JsonObject) -> None:
     """Print the tables of the means over seeds."""
     from neurofed.cli.console import TextConsole
-    from neurofed.report.seed_tables import GROUP_CAPTION, build_group_tables
+    from neurofed.report.seed_tables import build_group_tables, explain_columns
 
     for table in build_group_tables(data):
         TextConsole().print(_render_group_table(table))
-    click.echo(GROUP_CAPTION)
+    click.echo(explain_columns(data))
     _print_remarks(data)
 
 
@@ -140,11 +154,12 @@ def _print_comparison(data: JsonObject) -> None:
     from neurofed.cli.console import TextConsole
     from neurofed.report.seed_tables import has_means
 
-    if has_means(data) and len(data["runs"]) > _MAX_RUN_COLUMNS:
+    has_many = len(data["runs"]) > _MAX_RUN_COLUMNS
+    if has_many and (has_means(data) or "seed" in data["same"]):
         click.echo(f"{len(data['runs'])} runs; --html and --json show each of them.")
     else:
         TextConsole().print(render_comparison_table(data))
-    if has_means(data):
+    if has_means(data) or (has_many and "seed" in data["same"]):
         print_means(data)
         return
     if "seed" in data["different"] and "name" in data["groups"][0]["settings"]:
@@ -211,7 +226,8 @@ def render_comparison_table(data: JsonObject) -> RenderableType:
     for label, kind, cells in build_total_rows(data):
         row(label, kind, cells)
     if data["target"]:
-        row(f"all reached {format_target(data)}", "", ["" for _ in runs], "bold")
+        has_missed = any(run["target_round"] is None for run in runs)
+        row(f"{'target:' if has_missed else 'all reached'} {format_target(data)}", "", ["" for _ in runs], "bold")
     for label, kind, cells in build_target_rows(data):
         row(f"  {label}", kind, cells)
     return table

@@ -22,7 +22,7 @@ from neurofed.cli.options import (
     to_spec,
 )
 from neurofed.cli.run_file import run_file_argument
-from neurofed.cli.seeds import for_each_seed
+from neurofed.cli.studies import for_each_combination
 from neurofed.local_fleet import find_devices
 from neurofed.v1.monitor_pb2 import Snapshot
 
@@ -36,7 +36,7 @@ from neurofed.v1.monitor_pb2 import Snapshot
     "--http", default="0", show_default=True, help="Port of the dashboard, or HOST:PORT, or off; 0 picks a free port."
 )
 @json_option
-@for_each_seed
+@for_each_combination
 def run(
     run_file: dict[str, str],
     out: Path,
@@ -47,6 +47,7 @@ def run(
     device: tuple[str, ...],
     baselines: bool,
     as_json: bool,
+    only_checks: bool = False,
     **options: Any,
 ) -> RunEnd:
     """Start an aggregator and workers on this machine, train, and write a report.
@@ -55,10 +56,13 @@ def run(
     any of the options, as for `neurofed submit`.
 
     Ctrl-C stops the run, keeps its model and writes the report. --resume continues the run.
+
+    Options and settings take lists, as in --strategy fedavg,fedprox --seed 0,1,2. Each combination is then a run of a
+    study, which ends with a table and figures. The same command continues an interrupted study.
     """
     if resume:
         require_only_resume("out", "listen", "http", "device", "as_json", "data", "baselines")
-    if not as_json:
+    if not (as_json or only_checks):
         click.echo("preparing the run")  # loading torch and reading the data can take half a minute
     device = find_devices(device)
     options, chips, data_folder = split_options(
@@ -78,6 +82,8 @@ def run(
         click.echo(line, err=True)
     if not resume:
         warn_of_settings(local_run.spec)
+    if only_checks:
+        return RunEnd(0)
     name, snapshot = local_run.run_id, Snapshot()
     if local_run.needs_workers:
         if not as_json:

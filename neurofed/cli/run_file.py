@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from neurofed.cli.defaults import convert_to_default, format_toml_value
+from neurofed.cli.lists import ListOf
 from neurofed.errors import ConfigError, UnknownNameError, nearest
 from neurofed.options import spec
 from neurofed.options.settings import key_to_field
@@ -20,11 +21,12 @@ _LOCAL_KEYS |= {"clients", "per_round", "deadline_s", "population", "processes",
 """Valid only for the commands that have these options."""
 
 
-def load_run_file(ctx: click.Context, _: click.Parameter, path: Path | None) -> dict[str, str]:
+def load_run_file(ctx: click.Context, _: click.Parameter, path: Path | None) -> dict[str, str | tuple[str, ...]]:
     """Callback of the argument RUN.TOML: use the file's values as defaults of the options.
 
     Returns:
         The settings in the file, in the form of `spec.parse_settings`. `merge_settings` adds those of the flags.
+        For a command that trains studies, a setting may have a tuple of values.
 
     Raises:
         ConfigError: if the file cannot be read, or has a key that is not an option.
@@ -41,17 +43,25 @@ def load_run_file(ctx: click.Context, _: click.Parameter, path: Path | None) -> 
     if "json" in options:
         options["as_json"] = options.pop("json")
     flags = convert_to_default(parameters["settings"], options.pop("set", []), f"{path}: set")
-    settings = dict(spec.parse_settings(tuple(flags)))
+    settings: dict[str, str | tuple[str, ...]] = dict(spec.parse_settings(tuple(flags)))
+    takes_lists = any(isinstance(one.type, ListOf) for one in parameters.values())
     for field, kind in _SETTINGS_TABLES.items():
         values = options.pop(field, {})
-        if not isinstance(values, dict) or any(isinstance(value, dict | list) for value in values.values()):
+        if not isinstance(values, dict) or not all(_is_setting(value, takes_lists) for value in values.values()):
             raise ConfigError(f"{path}: expected a table [{field.replace('_', '-')}] of KEY = VALUE, got {values!r}")
-        settings.update({f"{kind}.{key}": format_toml_value(value) for key, value in values.items()})
+        for key, value in values.items():
+            is_list = isinstance(value, list)
+            settings[f"{kind}.{key}"] = tuple(map(format_toml_value, value)) if is_list else format_toml_value(value)
     for key, value in options.items():
         if key in parameters:
             options[key] = convert_to_default(parameters[key], value, f"{path}: {key.replace('_', '-')}")
     ctx.default_map = {**(ctx.default_map or {}), **options}
     return settings
+
+
+def _is_setting(value: object, takes_lists: bool) -> bool:
+    values = value if isinstance(value, list) and value and takes_lists else [value]
+    return not any(isinstance(one, dict | list) for one in values)
 
 
 run_file_argument = click.argument(
@@ -65,7 +75,7 @@ run_file_argument = click.argument(
 """The argument RUN.TOML of commands that take a run's options."""
 
 
-def merge_settings(from_file: Mapping[str, str], flags: tuple[str, ...]) -> tuple[str, ...]:
+def merge_settings(from_file: Mapping[str, object], flags: tuple[str, ...]) -> tuple[str, ...]:
     """Merge the settings of a run file and of `--set`, which has priority. The result has the form of `--set`."""
     merged = dict(from_file)
     written = {key_to_field(name): name for name in from_file}  # a key may have `-` or `_`

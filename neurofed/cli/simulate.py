@@ -18,6 +18,7 @@ from neurofed.api.participation import FRACTION_SETTING, TIMEOUTS, load_populati
 from neurofed.cli import numbers
 from neurofed.cli.baselines import baselines_option
 from neurofed.cli.ignored import warn_of_options, warn_of_settings
+from neurofed.cli.lists import ListOf
 from neurofed.cli.local_run import RunEnd, finish_run, split_options
 from neurofed.cli.options import (
     RunCommand,
@@ -28,7 +29,7 @@ from neurofed.cli.options import (
     to_spec,
 )
 from neurofed.cli.run_file import run_file_argument
-from neurofed.cli.seeds import for_each_seed
+from neurofed.cli.studies import for_each_combination
 from neurofed.errors import ConfigError, StorageError
 from neurofed.events.fold import fold
 from neurofed.events.preparation import describe_preparation
@@ -44,16 +45,22 @@ if TYPE_CHECKING:
 @click.command(cls=RunCommand)
 @run_file_argument
 @click.option(
-    "--clients", type=int, default=0, help=f"Number of clients, up to {spec.MAX_WORKERS}; replaces --workers."
+    "--clients",
+    type=ListOf(click.INT),
+    default=0,
+    help=f"Number of clients, up to {spec.MAX_WORKERS}; replaces --workers.",
 )
 @click.option(
-    "--per-round", type=int, default=0, help="Number of clients selected in each round. Default: the preset's, or all."
+    "--per-round",
+    type=ListOf(click.INT),
+    default=0,
+    help="Number of clients selected in each round. Default: the preset's, or all.",
 )
 @click.option(
     "--processes",
     type=click.IntRange(0, spec.MAX_WORKERS),
     default=0,
-    help="Processes for training. Default: one for each core.",
+    help="Processes for training, which the runs of a study share. Default: one for each core.",
 )
 @click.option(
     "--ray",
@@ -63,19 +70,19 @@ if TYPE_CHECKING:
 )
 @click.option(
     "--population",
-    type=click.Path(path_type=Path, dir_okay=False),
+    type=ListOf(click.Path(path_type=Path, dir_okay=False), splits=False),
     help="TOML file with the clients' chips, links, availability and dropout rate.",
 )
 @click.option(
     "--deadline-s",
-    type=numbers.DURATION_S,
+    type=ListOf(numbers.DURATION_S),
     default=0.0,
     help="Time limit of a task in simulated seconds; 0 for no limit.",
 )
 @local_run_options
 @baselines_option
 @json_option
-@for_each_seed
+@for_each_combination
 def simulate(
     run_file: dict[str, str],
     clients: int,
@@ -90,6 +97,7 @@ def simulate(
     device: tuple[str, ...],
     baselines: bool,
     as_json: bool,
+    only_checks: bool = False,
     **options: Any,
 ) -> RunEnd:
     """Train with simulated clients, and write a report.
@@ -97,6 +105,9 @@ def simulate(
     The model is the same, bit for bit, as with `neurofed run`. The clients' time, energy and traffic are modelled.
     RUN.TOML holds options, as for `neurofed submit`.
     With --data, each client needs its own folder. Ctrl-C stops the run and keeps its model; --resume continues it.
+
+    Options and settings take lists, as in --strategy fedavg,fedprox --seed 0,1,2. Each combination is then a run of a
+    study, which ends with a table and figures. The same command continues an interrupted study.
     """
     from neurofed.system.log import configure
 
@@ -124,7 +135,8 @@ def simulate(
     from neurofed.simulation.on_ray import connection
 
     # Ray prints its own messages, as of a lost node, to standard output
-    with redirect_stdout(sys.stderr if ray and as_json else sys.stdout), connection.connect(ray, device):
+    cluster = connection.connect("" if only_checks else ray, device)
+    with redirect_stdout(sys.stderr if ray and as_json else sys.stdout), cluster:
         local_run = prepare_local_run(
             run_spec,
             chips,
@@ -140,6 +152,8 @@ def simulate(
             click.echo(line, err=True)
         if not resume:
             warn_of_settings(local_run.spec, replaced)
+        if only_checks:
+            return RunEnd(0)
         from neurofed.simulation import run as simulation  # after the checks, because importing torch takes seconds
 
         planned = replace(local_run, per_round=per_round, deadline_s=deadline_s, population=described)

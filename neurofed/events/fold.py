@@ -178,6 +178,9 @@ def _on_run_started(snapshot: Snapshot, event: monitor_pb2.RunStarted) -> None:
     snapshot.parameters = event.parameters
     snapshot.expects_no_score = event.expects_no_score
     snapshot.classes[:] = event.classes
+    snapshot.data_identity = event.data_identity
+    del snapshot.client_classes[:]
+    snapshot.client_classes.extend(event.client_classes)
     snapshot.uncounted_layers[:] = event.uncounted_layers
     if event.HasField("counted_share"):
         snapshot.counted_share = event.counted_share

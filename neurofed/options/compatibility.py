@@ -184,6 +184,8 @@ CONFLICTS: Final = (
              "--data, or under Compose set NEUROFED_TEST_DATA"),
     Conflict(lambda run, _: not run.buffer and run.max_staleness not in (0, DEFAULT_MAX_STALENESS),
              "--max-staleness has no effect without --buffer", refused=False),
+    Conflict(lambda run, _: run.score_every > 1 and run.max_drop and not is_standing(run),
+             "--score-every saves little with --max-drop, which scores each round's model", refused=False),
 
     # -- the modelled cost
     Conflict(lambda run, _: run.selection in ("energy", "utility") and not run.trace,

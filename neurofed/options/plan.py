@@ -87,6 +87,10 @@ class RunPlan:
         """Whether this is the last round of the run or of a burst."""
         return round_number == self.rounds or ends_burst(run, round_number)
 
+    def scores_round(self, run: RunSpec, round_number: int) -> bool:
+        """Whether `score_every` lets this round have scores."""
+        return round_number % (run.score_every or 1) == 0 or self.ends_training(run, round_number)
+
     def holds_back_models(self, run: RunSpec) -> bool:
         """Whether some rounds make models that boards must not get, because their comparison comes later."""
         compares_with_start = self.choice == "compared" and self.has_trained_start and not self.skips_rounds

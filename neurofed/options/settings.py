@@ -67,6 +67,12 @@ def is_never_opened(kind: type, name: str, value: str) -> bool:
     return get_origin(hint) is Literal or any(value.startswith(mark.prefix) for mark in marks)
 
 
+def is_free_text(kind: type, name: str) -> bool:
+    """Whether the class `kind` has this setting, and it takes any text."""
+    hint = _read_type_hints(kind).get(name)
+    return (get_args(hint)[0] if get_origin(hint) is Annotated else hint) is str
+
+
 def from_preset(presets: Mapping[str, S], preset: str, overrides: Mapping[str, object]) -> S:
     """The settings of a preset, with some values replaced.
 

@@ -1,4 +1,4 @@
-"""Lays out line charts, scatter charts, bar charts and sparklines as shapes."""
+"""Lays out line charts, scatter charts, matrices of counts, bar charts and sparklines as shapes."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ _BAR_ROW_HEIGHT: Final = 30
 _LAST_LABEL_MARGIN: Final = 12
 """Margin for half of an axis's last label."""
 _SCATTER_HEIGHT: Final = 270
+_TITLE_HEIGHT, _TEXT_HEIGHT, _CHARACTER_WIDTH = 26, 13, 7.5
 _LOG_RATIO: Final = 30
 """If the largest x is this many times the smallest, a scatter chart has a logarithmic axis."""
 
@@ -48,6 +49,14 @@ class Spread:
     deviation: tuple[float, float]
     points: Sequence[tuple[float, float, str, bool]]
     """Each with its description, and whether it is hollow."""
+
+
+@dataclass(frozen=True, slots=True)
+class MeanCurve:
+    """A line of a band chart. Each point has a round, the mean of some runs, and their standard deviation."""
+
+    colour: int
+    points: Sequence[tuple[int, float, float]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,6 +221,79 @@ def _draw_spread(group: Spread, across: Callable[[float], float], up: Callable[[
         for one_x, one_y, tip, is_hollow in group.points
     ]
     return [*shapes, Text(across(x) + 8, up(y) - 7, group.name, css_class="value")]
+
+
+def band_chart(
+    curves: Sequence[MeanCurve],
+    titles: tuple[str, str],
+    format_y: Callable[[float], str],
+    shown: tuple[float, float],
+    ceiling: float = math.inf,
+) -> Chart:
+    """Means over rounds, each in the band of its deviation. Colours that the palette repeats have dashed lines.
+
+    Args:
+        curves: at least one, with at least one point.
+        titles: those of the chart and of the axis of y.
+        format_y: formats a value beside the axis of y.
+        shown: the axis of y includes these two values. A band ends at the axis.
+        ceiling: the axis of y ends here at the latest, unless a value is larger.
+    """
+    left, right, top, bottom = _MARGIN_LEFT + 20, _WIDTH - _MARGIN_RIGHT, _TITLE_HEIGHT, _SCATTER_HEIGHT - 42
+    low, high, step = _round_axis_range(*shown)
+    if shown[1] <= ceiling < high:
+        low, high = low - step, high - step
+    last = max(1, *(x for curve in curves for x, _, _ in curve.points))
+    x_step = max(1, math.ceil(_round_axis_range(0, last)[2]))
+    across, y_scale = _AxisScale(0, last, left, right), _AxisScale(low, high, bottom, top)
+    shapes = draw_grid_lines(_ticks(low, high, step), y_scale, format_y, left, right)
+    shapes += [Text(across(x), bottom + 16, str(x), "middle") for x in range(0, last + 1, x_step)]
+    shapes.append(Text((left + right) / 2, 14, titles[0], "middle", "value"))
+    shapes.append(Text((left + right) / 2, _SCATTER_HEIGHT - 8, "round", "middle", "value"))
+    shapes.append(Text(12, (top + bottom) / 2, titles[1], "middle", "value", is_vertical=True))
+    for curve in curves:
+        edge = [(x, y - spread) for x, y, spread in curve.points] + [(x, y + s) for x, y, s in reversed(curve.points)]
+        shapes.append(Band([(across(x), y_scale(min(max(y, low), high))) for x, y in edge], name_colour(curve.colour)))
+    for curve in curves:
+        points = [(across(x), y_scale(y)) for x, y, _ in curve.points]
+        shapes += [Polyline(points, name_line(curve.colour)), Dot(*points[-1], 2.5, name_colour(curve.colour))]
+    return Chart(_WIDTH, _SCATTER_HEIGHT, f"{titles[1]} by round. {titles[0]}", shapes)
+
+
+def name_line(index: int) -> str:
+    """The CSS classes of a line of a band chart."""
+    return f"{name_colour(index)} curve{' dashed' if index // _PALETTE_SIZE % 2 else ''}"
+
+
+def count_matrix(rows: Sequence[tuple[str, Sequence[int]]], classes: Sequence[str], title: str) -> Chart:
+    """The examples of each client and class. A cell is darker the more it has, and shows its number if that fits."""
+    names = [_truncate_label(name) for name in classes]
+    left = 30 + _CHARACTER_WIDTH * max(len(_truncate_label(name)) for name, _ in rows)
+    width, height = (_WIDTH - _MARGIN_RIGHT - left) / len(classes), min(20.0, max(4.0, 300 / len(rows)))
+    largest = max(max(counts) for _, counts in rows) or 1
+    has_numbers = height >= _TEXT_HEIGHT and width >= _CHARACTER_WIDTH * len(str(largest)) + 2
+    shapes: list[Shape] = [Text((left + _WIDTH - _MARGIN_RIGHT) / 2, 14, title, "middle", "value")]
+    for row, (name, counts) in enumerate(rows):
+        y = _TITLE_HEIGHT + row * height
+        if row % math.ceil(_TEXT_HEIGHT / height) == 0:
+            shapes.append(Text(left - 5, y + height / 2 + 4, _truncate_label(name), "end"))
+        for column, count in enumerate(counts):
+            x, tip = left + column * width, f"{name}, {classes[column]}: {count}"
+            if count:
+                shapes.append(Rectangle(x, y, width, height, "c0 cell", tip, 0.08 + 0.92 * count / largest))
+            if count and has_numbers:
+                css_class = "light" if count > 0.6 * largest else "value"
+                shapes.append(Text(x + width / 2, y + height / 2 + 4, str(count), "middle", css_class))
+    bottom, longest = _TITLE_HEIGHT + len(rows) * height, _CHARACTER_WIDTH * max(map(len, names))
+    is_vertical = longest > width
+    for column in range(0, len(classes), math.ceil(_TEXT_HEIGHT / width)):
+        x = left + (column + 0.5) * width
+        vertical = Text(x + 4, bottom + 5, names[column], "end", is_vertical=True)
+        shapes.append(vertical if is_vertical else Text(x, bottom + 15, names[column], "middle"))
+    end = bottom + (longest if is_vertical else _TEXT_HEIGHT) + 28
+    shapes.append(Text((left + _WIDTH - _MARGIN_RIGHT) / 2, end - 8, "class", "middle", "value"))
+    shapes.append(Text(12, (_TITLE_HEIGHT + bottom) / 2, "client", "middle", "value", is_vertical=True))
+    return Chart(_WIDTH, math.ceil(end), f"Examples by client and class. {title}", shapes)
 
 
 def bar_chart(rows: Mapping[str, Mapping[str, float]], label: str, show: Callable[[float], str]) -> Chart:

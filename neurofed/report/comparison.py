@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import itertools
 import json
+import math
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -12,20 +13,18 @@ from typing import Any, Final
 
 from neuro_engine.nesting import parse_json
 from neurofed import metrics
-from neurofed.errors import DataError
+from neurofed.errors import ConfigError, DataError
 from neurofed.events.summary import EVALUATED_BY_WORKERS
 from neurofed.options.settings import key_to_field
 from neurofed.report.cost_rules import describe_different_rules
 from neurofed.report.data import PROVENANCE, JsonObject
 from neurofed.report.own_data import score_range
-from neurofed.report.seed_groups import group_runs
+from neurofed.report.seed_groups import DATA_IDENTITY, TEST_EXAMPLES, WORKER_EXAMPLES, group_runs
 from neurofed.report.unfinished import UNFINISHED
 from neurofed.storage.run_folder import SIMULATION_FILE
 
 _COMPARED_FACTS: Final = ("chips", "parameters", "model_bytes", "version", "commit")
 """Values that can differ between runs, besides their settings."""
-_WORKER_EXAMPLES: Final = "worker_examples"
-_TEST_EXAMPLES: Final = "test_examples"
 COMPARED_TOTALS: Final = (
     "accuracy",
     "loss",
@@ -33,6 +32,7 @@ COMPARED_TOTALS: Final = (
     "bytes_up",
     "bytes_down",
     "energy_j",
+    "link_j",
     "dram_bytes",
     "cycles",
     "emulated_s",
@@ -41,23 +41,29 @@ COMPARED_TOTALS: Final = (
 """Totals of a run to compare, named as in `report.json`."""
 
 TARGET_RULE: Final = (
-    "the target is the best value that all runs reached; rounds, energy and bytes are the cost until a run first "
-    "reached it"
+    "the target is the best value that all runs reached, unless you name one; rounds, energy and bytes are the cost "
+    "until a run first reached it"
 )
 
 
-def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject] = ()) -> JsonObject:
+def compare_runs(
+    reports: Sequence[JsonObject], simulations: Sequence[JsonObject] = (), target: float | None = None
+) -> JsonObject:
     """Compare runs.
 
     Args:
         reports: the result of `report_data` for each run, in the order to show them.
         simulations: the result of `read_simulation_options` for each run.
+        target: the accuracy, or else the loss, until which the costs are counted. None is the best that all reached.
 
     Returns:
         Data for JSON: `same` and `different` have the settings, `runs` the totals of each run and its curve (the metric
         after each round, and the energy and bytes until then). A run's `value` is the metric of the model that it has
         kept, that of `kept_round`. `initial` is that of round 0, and `last` that of its last round. `score` is the
         model's value of the run's own `headline`. `groups` has the means over seeds, see `group_runs`.
+
+    Raises:
+        ConfigError: if no score can be the target.
     """
     names = _make_unique_labels([report["run_id"] for report in reports])
     headline = _choose_common_metric(reports)
@@ -67,7 +73,7 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
     options |= _collect_by_key([{name: report[name] for name in _COMPARED_FACTS} for report in reports])
     options |= _collect_by_key([report.get("package") or {} for report in reports], "package.")
     options |= _collect_by_key(simulations)
-    options |= _collect_by_key([_count_examples(report) for report in reports])
+    options |= _collect_by_key([_describe_data(report) for report in reports])
     evaluated_by = [report["final"]["evaluated_by"] for report in reports]
     if EVALUATED_BY_WORKERS in evaluated_by:
         options["evaluated_by"] = evaluated_by
@@ -79,11 +85,14 @@ def compare_runs(reports: Sequence[JsonObject], simulations: Sequence[JsonObject
         options["cost_rules"] = list(rules.values())
     runs = [_summarize_run(name, report, headline) for name, report in zip(names, reports, strict=True)]
     different = {name: values for name, values in options.items() if not _all_equal(values)}
+    common = None if target is None and TEST_EXAMPLES in different else _find_target(runs, headline, target)
+    for index, run in enumerate(runs):
+        run["target_round"] = common["reached"][index]["round"] if common else None
     return {
         "headline": headline,
         "same": {name: values[0] for name, values in options.items() if _all_equal(values)},
         "different": different,
-        "target": None if _TEST_EXAMPLES in different else _find_common_target(runs, headline),
+        "target": common,
         "runs": runs,
         "groups": group_runs(runs, different),
         "cost_warning": cost_warning,
@@ -116,13 +125,19 @@ def read_simulation_options(folder: Path) -> JsonObject:
     return options
 
 
-def _count_examples(report: JsonObject) -> dict[str, int]:
-    """The sizes of a run's data that do not depend on its seed, as the size of a held-out set may."""
-    counts = {}
+def require_target(target: object) -> None:
+    """Raise `ConfigError` unless it is None or a number that a score can be."""
+    if target is not None and not (isinstance(target, int | float) and math.isfinite(target)):
+        raise ConfigError(f"target: expected an accuracy such as 0.8, or a loss, got {target!r}")
+
+
+def _describe_data(report: JsonObject) -> dict[str, int | str]:
+    """The facts of a run's data that do not depend on its seed, as the size of a held-out set may."""
+    counts = {DATA_IDENTITY: report["data_identity"]} if report.get("data_identity") else {}
     if report.get("data") and (offered := sum(report["data"]["examples"].values())):
-        counts[_WORKER_EXAMPLES] = offered
+        counts[WORKER_EXAMPLES] = offered
     if report["final"]["evaluated_by"] != EVALUATED_BY_WORKERS and (report.get("quality") or {}).get("examples"):
-        counts[_TEST_EXAMPLES] = report["quality"]["examples"]
+        counts[TEST_EXAMPLES] = report["quality"]["examples"]
     return counts
 
 
@@ -147,6 +162,7 @@ def _collect_by_key(tables: Sequence[JsonObject], prefix: str = "") -> dict[str,
 
 def _summarize_run(name: str, report: JsonObject, headline: str) -> JsonObject:
     finished = [row for row in report["rounds"] if row["wall_s"] is not None]
+    prediction = report.get("operation_energy") or {}
     return {
         "name": name,
         "run_id": report["run_id"],
@@ -162,6 +178,10 @@ def _summarize_run(name: str, report: JsonObject, headline: str) -> JsonObject:
         "score": report["final"]["metrics"].get(report["headline"]),
         "has_trained_start": bool(report.get("gain")),
         "range": list(score_range(report["final"]["metrics"], headline) or ()) or None,
+        "prediction_j": prediction.get("energy_j"),
+        "prediction_chip_j": prediction.get("chip_energy_j"),
+        "prediction_spike_rate": prediction.get("spike_rate"),
+        "client_classes": report.get("client_classes"),
         "curve": _build_cost_curve(report, headline),
     }
 
@@ -186,8 +206,8 @@ def _build_cost_curve(report: JsonObject, headline: str) -> list[JsonObject]:
     return points
 
 
-def _find_common_target(runs: list[JsonObject], headline: str) -> JsonObject | None:
-    """The best value that every run reached, and the cost of each until then; None if there is none.
+def _find_target(runs: list[JsonObject], headline: str, level: float | None) -> JsonObject | None:
+    """The cost of each run until `level`, or else until the best value that every run reached; None if there is none.
 
     It uses the accuracy, or else the loss, because for other metrics it is unknown whether more is better.
     """
@@ -195,14 +215,19 @@ def _find_common_target(runs: list[JsonObject], headline: str) -> JsonObject | N
     best: Callable[[list[float]], float] = max if key == "value" else min
     least: Callable[[list[float]], float] = min if key == "value" else max
     curves = [[point for point in _list_usable_models(run) if point[key] is not None] for run in runs]
-    if not all(curves):
-        return None
-    level = least([best([point[key] for point in curve]) for curve in curves])
-    reached = [next(point for point in curve if best([point[key], level]) == point[key]) for curve in curves]
+    require_target(level)
+    if level is None:
+        if not all(curves):
+            return None
+        level = least([best([point[key] for point in curve]) for curve in curves])
+    elif metric == metrics.ACCURACY and not 0 <= level <= 1:
+        raise ConfigError(f"target: expected an accuracy from 0 to 1, such as 0.8, got {level:g}")
+    never: JsonObject = {}
+    reached = [next((point for point in curve if best([point[key], level]) == point[key]), never) for curve in curves]
     return {
         "metric": metric,
         "level": level,
-        "reached": [{figure: point[figure] for figure in ("round", "energy_j", "bytes")} for point in reached],
+        "reached": [{figure: point.get(figure) for figure in ("round", "energy_j", "bytes")} for point in reached],
     }
 
 

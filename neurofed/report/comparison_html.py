@@ -12,7 +12,13 @@ from neurofed.report.data import JsonObject
 from neurofed.report.page import render_page
 from neurofed.report.parts import Cell, Code, Figure, Styled, Table
 from neurofed.report.seed_plot import draw_study
-from neurofed.report.seed_tables import GROUP_CAPTION, build_group_tables, format_setting, has_means, list_group_remarks
+from neurofed.report.seed_tables import (
+    build_group_tables,
+    explain_columns,
+    format_setting,
+    has_means,
+    list_group_remarks,
+)
 from neurofed.report.unfinished import UNFINISHED
 from neurofed.scoring.best import get_score_title
 
@@ -24,7 +30,8 @@ TOTAL_FORMATS: Final[Mapping[str, tuple[str, Formatter]]] = {
     "spike_rate": ("firing rate, last round", units.percent),
     "bytes_up": ("bytes up", units.data),
     "bytes_down": ("bytes down", units.data),
-    "energy_j": ("energy", units.energy),
+    "energy_j": ("energy of the chips", units.energy),
+    "link_j": ("energy of the links", units.energy),
     "dram_bytes": ("DRAM traffic", units.data),
     "cycles": ("chip cycles", units.count),
     "emulated_s": ("chip time", units.duration),
@@ -49,7 +56,7 @@ def render_comparison(data: JsonObject) -> str:
         warnings=[data.get("cost_warning"), *list_group_remarks(data)],
         study=draw_study(data),
         groups=build_group_tables(data) if has_means(data) else None,
-        group_caption=GROUP_CAPTION,
+        group_caption=explain_columns(data),
         different=_build_settings_table(data["different"], names),
         figures=_draw_curves(data),
         totals=_build_run_table(build_total_rows(data), names),

@@ -160,6 +160,8 @@ def report_data(snapshot: Snapshot) -> JsonObject:
             for w in snapshot.workers
         ],
         "data": summarize_private_data(snapshot),
+        "data_identity": snapshot.data_identity or None,
+        "client_classes": _describe_client_classes(snapshot),
         "guarantee": summarize_guarantee(snapshot),
         "frozen_files": [
             {"setting": file.setting, "value": file.value, "sha256": file.sha256, "size_bytes": file.size_bytes}
@@ -357,6 +359,14 @@ def _describe_run(snapshot: Snapshot) -> JsonObject:
         "until_upgraded": snapshot.until_upgraded,
         "standing": summarize_standing_run(snapshot),
     }
+
+
+def _describe_client_classes(snapshot: Snapshot) -> JsonObject | None:
+    """The names of the classes, and each client's examples of them; None if the run does not know them."""
+    if not (clients := snapshot.client_classes or snapshot.data.client_classes):
+        return None
+    classes = (snapshot.data.classes or snapshot.classes)[: len(clients[0].examples)]
+    return {"classes": classes, "clients": [{"name": one.name, "examples": list(one.examples)} for one in clients]}
 
 
 def _list_notes(snapshot: Snapshot) -> list[str]:

@@ -10,9 +10,14 @@ from typing import Any, Final
 
 from neurofed.report.data import JsonObject
 
-GROUP_FIGURES: Final = ("value", "bytes", "bytes_up", "bytes_down", "energy_j", "initial", "last")
+GROUP_FIGURES: Final = (
+    *("value", "bytes", "bytes_up", "bytes_down", "energy_j", "initial", "last"),
+    *("target_round", "link_j", "prediction_j", "prediction_chip_j", "prediction_spike_rate", "spike_rate"),
+)
 """`value` is the kept model's score of the comparison's headline. `initial` is that of round 0, and `last` that of the
-last round. `bytes` are those of both directions."""
+last round. `bytes` are those of both directions. `energy_j` is that of the chips, and `spike_rate` that of training."""
+DATA_FACTS = WORKER_EXAMPLES, TEST_EXAMPLES, DATA_IDENTITY = "worker_examples", "test_examples", "data_identity"
+"""Runs that differ in one of these have other data."""
 _MAX_FIGURE: Final = 1e30
 """A diverged run can report a loss that no mean or axis can take."""
 
@@ -26,7 +31,7 @@ def group_runs(runs: Sequence[JsonObject], different: Mapping[str, Sequence[Any]
 
     Returns:
         For each group its `runs`, their `seeds` and `kept_rounds`, the `settings` in which the groups differ, and the
-        `mean` and the sample standard `deviation` of `GROUP_FIGURES`.
+        `mean` and the sample standard `deviation` of `GROUP_FIGURES`. Its `curve` has those of the score by round.
         A figure that one of the runs lacks is None.
     """
     columns = {name: values for name, values in different.items() if name != "seed"}
@@ -64,13 +69,28 @@ def _summarize_group(runs: Sequence[JsonObject], settings: JsonObject) -> JsonOb
         "settings": settings,
         "mean": {name: _reduce(statistics.mean, values, 1) for name, values in figures.items()},
         "deviation": {name: _reduce(statistics.stdev, values, 2) for name, values in figures.items()},
+        "curve": _average_curves(runs),
     }
+
+
+def _average_curves(runs: Sequence[JsonObject]) -> list[JsonObject]:
+    """The rounds in which all runs have a score."""
+    curves = [{point["round"]: _limit(point["value"]) for point in run["curve"]} for run in runs]
+    scores = {number: [curve.get(number) for curve in curves] for number in curves[0]}
+    return [
+        {"round": number, "mean": mean, "deviation": _reduce(statistics.stdev, values, 2)}
+        for number, values in scores.items()
+        if (mean := _reduce(statistics.mean, values, 1)) is not None
+    ]
 
 
 def read_figure(run: JsonObject, name: str) -> float | None:
     """One of `GROUP_FIGURES` of a compared run."""
     final = run["final"]
-    figure: float | None = {**final, **run, "bytes": final["bytes_up"] + final["bytes_down"]}[name]
+    return _limit({**final, **run, "bytes": final["bytes_up"] + final["bytes_down"]}[name])
+
+
+def _limit(figure: float | None) -> float | None:
     return figure if figure is not None and abs(figure) < _MAX_FIGURE else None
 
 

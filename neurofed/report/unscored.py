@@ -35,7 +35,8 @@ def describe_unscored_run(snapshot: Snapshot) -> str:
     """The warning of a run that has no score, or that is known to get none; else empty."""
     if not snapshot.spec.data or snapshot.initial_metrics or any(view.metrics for view in snapshot.rounds):
         return ""
-    has_asked = snapshot.state == RunState.RUN_STATE_COMPLETED or any(view.evaluated for view in snapshot.rounds)
+    asked = (view.evaluated and view.round >= snapshot.spec.score_every for view in snapshot.rounds)
+    has_asked = snapshot.state == RunState.RUN_STATE_COMPLETED or any(asked)
     if not (has_asked or snapshot.expects_no_score):
         return ""
     if any(worker.metrics.get(f"{metrics.OWN}/held-out") for view in snapshot.rounds for worker in view.workers):

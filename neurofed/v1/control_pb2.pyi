@@ -228,6 +228,7 @@ class RunSpec(_message.Message):
     NEW_CLASSES_FIELD_NUMBER: _builtins.int
     RESOLVED_SETTINGS_FIELD_NUMBER: _builtins.int
     ALLOW_OTHER_CODE_FIELD_NUMBER: _builtins.int
+    SCORE_EVERY_FIELD_NUMBER: _builtins.int
     workload: _builtins.str
     """workload names an installed workload."""
     preset: _builtins.str
@@ -312,6 +313,10 @@ class RunSpec(_message.Message):
     """new_classes lets a standing run add the classes that appear on the workers, at the start of a burst."""
     allow_other_code: _builtins.bool
     """allow_other_code lets workers take part whose code of the run's plug-in differs from the aggregator's."""
+    score_every: _builtins.int
+    """score_every is the number of rounds from one scored model to the next; 0 means one. The last round of a run or a
+    burst is always scored, and so is a model that the run compares with another.
+    """
     @_builtins.property
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """settings are the workload's settings that the user or the aggregator has changed, such as `carry_state`, as text."""
@@ -380,10 +385,11 @@ class RunSpec(_message.Message):
         new_classes: _builtins.bool = ...,
         resolved_settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         allow_other_code: _builtins.bool = ...,
+        score_every: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_other_code", b"allow_other_code", "buffer", b"buffer", "burst", b"burst", "chip", b"chip", "codec", b"codec", "codec_settings", b"codec_settings", "data", b"data", "equal_weights", b"equal_weights", "every_s", b"every_s", "initial", b"initial", "join_timeout_s", b"join_timeout_s", "late_layers", b"late_layers", "local_steps", b"local_steps", "max_drop", b"max_drop", "max_drop_metric", b"max_drop_metric", "max_staleness", b"max_staleness", "min_workers", b"min_workers", "new_classes", b"new_classes", "new_examples", b"new_examples", "preset", b"preset", "privacy", b"privacy", "privacy_settings", b"privacy_settings", "replay", b"replay", "resolved_settings", b"resolved_settings", "round_timeout_s", b"round_timeout_s", "rounds", b"rounds", "scale_work", b"scale_work", "seed", b"seed", "selection", b"selection", "selection_settings", b"selection_settings", "settings", b"settings", "stall_timeout_s", b"stall_timeout_s", "strategy", b"strategy", "strategy_settings", b"strategy_settings", "trace", b"trace", "updates", b"updates", "warm_up", b"warm_up", "workers", b"workers", "workload", b"workload"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_other_code", b"allow_other_code", "buffer", b"buffer", "burst", b"burst", "chip", b"chip", "codec", b"codec", "codec_settings", b"codec_settings", "data", b"data", "equal_weights", b"equal_weights", "every_s", b"every_s", "initial", b"initial", "join_timeout_s", b"join_timeout_s", "late_layers", b"late_layers", "local_steps", b"local_steps", "max_drop", b"max_drop", "max_drop_metric", b"max_drop_metric", "max_staleness", b"max_staleness", "min_workers", b"min_workers", "new_classes", b"new_classes", "new_examples", b"new_examples", "preset", b"preset", "privacy", b"privacy", "privacy_settings", b"privacy_settings", "replay", b"replay", "resolved_settings", b"resolved_settings", "round_timeout_s", b"round_timeout_s", "rounds", b"rounds", "scale_work", b"scale_work", "score_every", b"score_every", "seed", b"seed", "selection", b"selection", "selection_settings", b"selection_settings", "settings", b"settings", "stall_timeout_s", b"stall_timeout_s", "strategy", b"strategy", "strategy_settings", b"strategy_settings", "trace", b"trace", "updates", b"updates", "warm_up", b"warm_up", "workers", b"workers", "workload", b"workload"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

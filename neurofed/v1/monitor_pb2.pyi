@@ -918,6 +918,8 @@ class RunStarted(_message.Message):
     UNCOUNTED_LAYERS_FIELD_NUMBER: _builtins.int
     COUNTED_SHARE_FIELD_NUMBER: _builtins.int
     EXPECTS_NO_SCORE_FIELD_NUMBER: _builtins.int
+    CLIENT_CLASSES_FIELD_NUMBER: _builtins.int
+    DATA_IDENTITY_FIELD_NUMBER: _builtins.int
     first_round: _builtins.int
     """first_round is the next round: 1, or the round after the checkpoint from which the run continues."""
     model_bytes: _builtins.int
@@ -930,6 +932,10 @@ class RunStarted(_message.Message):
     """
     expects_no_score: _builtins.bool
     """expects_no_score is true if neither the aggregator nor a worker has examples for a score."""
+    data_identity: _builtins.str
+    """data_identity tells such data from others, however they are divided: their number of examples, and for a user's
+    Datasets a digest of their values.
+    """
     @_builtins.property
     def workers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """workers lists the names of the workers."""
@@ -948,6 +954,10 @@ class RunStarted(_message.Message):
     def uncounted_layers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """uncounted_layers are the names of the layers that the host computes. The modelled cost leaves them out."""
 
+    @_builtins.property
+    def client_classes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientClasses]:
+        """client_classes are those of the first partitions, if the run divides data that the aggregator has too."""
+
     def __init__(
         self,
         *,
@@ -960,16 +970,46 @@ class RunStarted(_message.Message):
         uncounted_layers: _abc.Iterable[_builtins.str] | None = ...,
         counted_share: _builtins.float | None = ...,
         expects_no_score: _builtins.bool = ...,
+        client_classes: _abc.Iterable[Global___ClientClasses] | None = ...,
+        data_identity: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "counted_share", b"counted_share"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "classes", b"classes", "counted_share", b"counted_share", "expects_no_score", b"expects_no_score", "first_round", b"first_round", "model_bytes", b"model_bytes", "parameters", b"parameters", "uncounted_layers", b"uncounted_layers", "unknown_test_classes", b"unknown_test_classes", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "classes", b"classes", "client_classes", b"client_classes", "counted_share", b"counted_share", "data_identity", b"data_identity", "expects_no_score", b"expects_no_score", "first_round", b"first_round", "model_bytes", b"model_bytes", "parameters", b"parameters", "uncounted_layers", b"uncounted_layers", "unknown_test_classes", b"unknown_test_classes", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__counted_share) -> _WhichOneofReturnType__counted_share | None: ...
 
 Global___RunStarted: _TypeAlias = RunStarted  # noqa: Y015
+
+@_typing.final
+class ClientClasses(_message.Message):
+    """ClientClasses says which classes a client has."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    EXAMPLES_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """name is that of a worker, or the number of a partition."""
+    @_builtins.property
+    def examples(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """examples are its numbers of examples, in the order of the run's classes."""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        examples: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClientClasses: _TypeAlias = ClientClasses  # noqa: Y015
 
 @_typing.final
 class WorkerJoined(_message.Message):
@@ -2611,6 +2651,7 @@ class PredictionsCounted(_message.Message):
     MULTIPLYING_LAYERS_FIELD_NUMBER: _builtins.int
     RATE_MULTIPLYING_LAYERS_FIELD_NUMBER: _builtins.int
     UNINSPECTED_LAYERS_FIELD_NUMBER: _builtins.int
+    SPIKE_RATE_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """round is the round of the model."""
     examples: _builtins.int
@@ -2635,6 +2676,8 @@ class PredictionsCounted(_message.Message):
     """rate_multiply_adds are the operations on other values."""
     rate_energy_j: _builtins.float
     """rate_energy_j is these two at the prices of papers."""
+    spike_rate: _builtins.float
+    """spike_rate is the fraction of the neurons and time steps that have fired, if the network has spikes."""
     @_builtins.property
     def multiplying_layers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """multiplying_layers are the layers that have multiply_adds."""
@@ -2665,10 +2708,11 @@ class PredictionsCounted(_message.Message):
         multiplying_layers: _abc.Iterable[_builtins.str] | None = ...,
         rate_multiplying_layers: _abc.Iterable[_builtins.str] | None = ...,
         uninspected_layers: _abc.Iterable[_builtins.str] | None = ...,
+        spike_rate: _builtins.float | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_chip_energy_j", b"_chip_energy_j", "_rate_additions", b"_rate_additions", "_rate_energy_j", b"_rate_energy_j", "_rate_multiply_adds", b"_rate_multiply_adds", "chip_energy_j", b"chip_energy_j", "rate_additions", b"rate_additions", "rate_energy_j", b"rate_energy_j", "rate_multiply_adds", b"rate_multiply_adds"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_chip_energy_j", b"_chip_energy_j", "_rate_additions", b"_rate_additions", "_rate_energy_j", b"_rate_energy_j", "_rate_multiply_adds", b"_rate_multiply_adds", "_spike_rate", b"_spike_rate", "chip_energy_j", b"chip_energy_j", "rate_additions", b"rate_additions", "rate_energy_j", b"rate_energy_j", "rate_multiply_adds", b"rate_multiply_adds", "spike_rate", b"spike_rate"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_chip_energy_j", b"_chip_energy_j", "_rate_additions", b"_rate_additions", "_rate_energy_j", b"_rate_energy_j", "_rate_multiply_adds", b"_rate_multiply_adds", "additions", b"additions", "chip", b"chip", "chip_energy_j", b"chip_energy_j", "dense_energy_j", b"dense_energy_j", "dense_multiply_adds", b"dense_multiply_adds", "energy_j", b"energy_j", "examples", b"examples", "multiply_adds", b"multiply_adds", "multiplying_layers", b"multiplying_layers", "rate_additions", b"rate_additions", "rate_energy_j", b"rate_energy_j", "rate_multiply_adds", b"rate_multiply_adds", "rate_multiplying_layers", b"rate_multiplying_layers", "round", b"round", "uninspected_layers", b"uninspected_layers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_chip_energy_j", b"_chip_energy_j", "_rate_additions", b"_rate_additions", "_rate_energy_j", b"_rate_energy_j", "_rate_multiply_adds", b"_rate_multiply_adds", "_spike_rate", b"_spike_rate", "additions", b"additions", "chip", b"chip", "chip_energy_j", b"chip_energy_j", "dense_energy_j", b"dense_energy_j", "dense_multiply_adds", b"dense_multiply_adds", "energy_j", b"energy_j", "examples", b"examples", "multiply_adds", b"multiply_adds", "multiplying_layers", b"multiplying_layers", "rate_additions", b"rate_additions", "rate_energy_j", b"rate_energy_j", "rate_multiply_adds", b"rate_multiply_adds", "rate_multiplying_layers", b"rate_multiplying_layers", "round", b"round", "spike_rate", b"spike_rate", "uninspected_layers", b"uninspected_layers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__chip_energy_j: _TypeAlias = _typing.Literal["chip_energy_j"]  # noqa: Y015
     _WhichOneofArgType__chip_energy_j: _TypeAlias = _typing.Literal["_chip_energy_j", b"_chip_energy_j"]  # noqa: Y015
@@ -2678,6 +2722,8 @@ class PredictionsCounted(_message.Message):
     _WhichOneofArgType__rate_energy_j: _TypeAlias = _typing.Literal["_rate_energy_j", b"_rate_energy_j"]  # noqa: Y015
     _WhichOneofReturnType__rate_multiply_adds: _TypeAlias = _typing.Literal["rate_multiply_adds"]  # noqa: Y015
     _WhichOneofArgType__rate_multiply_adds: _TypeAlias = _typing.Literal["_rate_multiply_adds", b"_rate_multiply_adds"]  # noqa: Y015
+    _WhichOneofReturnType__spike_rate: _TypeAlias = _typing.Literal["spike_rate"]  # noqa: Y015
+    _WhichOneofArgType__spike_rate: _TypeAlias = _typing.Literal["_spike_rate", b"_spike_rate"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__chip_energy_j) -> _WhichOneofReturnType__chip_energy_j | None: ...
     @_typing.overload
@@ -2686,6 +2732,8 @@ class PredictionsCounted(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__rate_energy_j) -> _WhichOneofReturnType__rate_energy_j | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__rate_multiply_adds) -> _WhichOneofReturnType__rate_multiply_adds | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__spike_rate) -> _WhichOneofReturnType__spike_rate | None: ...
 
 Global___PredictionsCounted: _TypeAlias = PredictionsCounted  # noqa: Y015
 
@@ -2977,6 +3025,7 @@ class DataAgreed(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     EXCLUDED_CLASSES_FIELD_NUMBER: _builtins.int
     HELD_OUT_FIELD_NUMBER: _builtins.int
+    CLIENT_CLASSES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is the name of the data on all workers."""
     held_out: _fleet_pb2.HeldOut.ValueType
@@ -2997,6 +3046,10 @@ class DataAgreed(_message.Message):
     def excluded_classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """excluded_classes are those that the workers had at the start, and that the run's settings leave out."""
 
+    @_builtins.property
+    def client_classes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientClasses]:
+        """client_classes are those of the first workers that have reported their counts at the start."""
+
     def __init__(
         self,
         *,
@@ -3006,10 +3059,11 @@ class DataAgreed(_message.Message):
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         excluded_classes: _abc.Iterable[_builtins.str] | None = ...,
         held_out: _fleet_pb2.HeldOut.ValueType = ...,
+        client_classes: _abc.Iterable[Global___ClientClasses] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "excluded_classes", b"excluded_classes", "held_out", b"held_out", "name", b"name", "offers", b"offers", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "client_classes", b"client_classes", "excluded_classes", b"excluded_classes", "held_out", b"held_out", "name", b"name", "offers", b"offers", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3208,6 +3262,8 @@ class Snapshot(_message.Message):
     DEPLOYMENT_FIELD_NUMBER: _builtins.int
     IS_GUEST_FIELD_NUMBER: _builtins.int
     COMPARISON_BYTES_FIELD_NUMBER: _builtins.int
+    CLIENT_CLASSES_FIELD_NUMBER: _builtins.int
+    DATA_IDENTITY_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -3272,6 +3328,8 @@ class Snapshot(_message.Message):
     """is_guest is that of RunSubmitted."""
     comparison_bytes: _builtins.int
     """comparison_bytes is the size of all messages that have only compared models, measured. No round includes it."""
+    data_identity: _builtins.str
+    """data_identity is that of RunStarted."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -3406,6 +3464,10 @@ class Snapshot(_message.Message):
     def deployment(self) -> Global___ReplacementChecked:
         """deployment is the newest ReplacementChecked against the deployed model of another run."""
 
+    @_builtins.property
+    def client_classes(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClientClasses]:
+        """client_classes are those of RunStarted."""
+
     def __init__(
         self,
         *,
@@ -3474,10 +3536,12 @@ class Snapshot(_message.Message):
         deployment: Global___ReplacementChecked | None = ...,
         is_guest: _builtins.bool = ...,
         comparison_bytes: _builtins.int = ...,
+        client_classes: _abc.Iterable[Global___ClientClasses] | None = ...,
+        data_identity: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "predictions", b"predictions", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison_bytes", b"comparison_bytes", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "is_guest", b"is_guest", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "predictions", b"predictions", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "client_classes", b"client_classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison_bytes", b"comparison_bytes", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "data_identity", b"data_identity", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "is_guest", b"is_guest", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "predictions", b"predictions", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

@@ -71,6 +71,11 @@ def installed() -> Mapping[str, EntryPoint]:
     return plugins.installed(STRATEGY_GROUP)
 
 
+def find_family(name: str) -> Family[Any]:
+    """A rule of this package, or of an entry point. Raises `ConfigError` if there is none of this name."""
+    return BUILT_IN.get(name) or plugins.load(STRATEGY_GROUP, "strategy", name, Family, BUILT_IN)
+
+
 def rule(name: str, settings: Mapping[str, object] | None = None) -> Rule[Any]:
     """Create a rule by its name.
 
@@ -87,6 +92,6 @@ def rule(name: str, settings: Mapping[str, object] | None = None) -> Rule[Any]:
         raise ConfigError(
             f"{name} names an object in a script: pass it as strategy= to neurofed.federate, run or define_workload"
         )
-    family = BUILT_IN.get(name) or plugins.load(STRATEGY_GROUP, "strategy", name, Family, BUILT_IN)
+    family = find_family(name)
     made: Rule[Any] = family.make(override(family.defaults, settings or {}))
     return made

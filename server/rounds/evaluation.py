@@ -129,7 +129,7 @@ class Evaluator:
         if self._test and not model.other_code:
             self.thread.submit(partial(self._show, model)).result()
 
-    def publish(self, model: GlobalModel, round_s: float) -> None:
+    def publish(self, model: GlobalModel, round_s: float, *, is_scored: bool = True) -> None:
         """Score a model and write the scores to the log, without waiting. `round_s` is the duration of its round."""
 
         def emit(scores: Scores, wall_s: float, evaluation_s: float) -> None:
@@ -144,7 +144,9 @@ class Evaluator:
             wall_s = round_s if model.round_number else evaluation_s
             emit(scores, wall_s, evaluation_s)
 
-        if self.has_test_data and not model.other_code:
+        if not is_scored:
+            self.thread.wait()  # the scores of an earlier round come first
+        if is_scored and self.has_test_data and not model.other_code:
             self.thread.submit(work)
         elif model.round_number:  # the event also ends the round in every view
             emit({}, round_s, 0.0)

@@ -104,7 +104,7 @@ class RoundLoop:
         # Save and publish
         self.save(self._create_checkpoint(current.number, self._model))
         self._saved_round = current.number
-        scorer.publish(current.number, self._model, round_s)
+        scorer.publish(current.number, self._model, round_s, is_scored=current.is_scored)
 
     def _keep(self, current: Round) -> None:
         """Continue with the round's model, or with its fallback."""
@@ -120,7 +120,8 @@ class RoundLoop:
         needs_scores = not self._saved_round and context.scorer.published_round < 0 and not self._model.other_code
         if needs_scores and context.plan.has_trained_start and context.run.data and self.strategy.workers_evaluate:
             context.scorer.report_first(self._model)
-        context.scorer.publish(self._saved_round, self._model, 0.0)
+        is_scored = context.plan.scores_round(context.run, self._saved_round)
+        context.scorer.publish(self._saved_round, self._model, 0.0, is_scored=is_scored)
 
     def _repeat_end(self) -> None:
         """The last round is trained, but its model is unfinished. The stages try again, without any training."""

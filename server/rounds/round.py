@@ -29,6 +29,7 @@ class Round:
         begins_cycle: whether it is the first round of a cycle.
         ends_cycle: whether it is the last one.
         ends_run: whether no round follows.
+        is_scored: whether its model gets scores even if no decision needs them.
         config: entries that the stages add to the training tasks.
         previous: the run's model before this round.
         start: the model that the workers train.
@@ -47,6 +48,7 @@ class Round:
         self.begins_cycle = number == (find_burst_start(run, number) if is_standing(run) else 1)
         self.ends_cycle = plan.ends_training(run, number)
         self.ends_run = number >= plan.rounds
+        self.is_scored = plan.scores_round(run, number)
         self.config: dict[str, Any] = {}
         self.previous = self.start = self.fallback = previous
         self.trained: GlobalModel | None = None
@@ -87,4 +89,4 @@ class Round:
 
     def make_last(self) -> None:
         """End the run after this round. Call it in `Stage.before_training`, so that all stages know it in time."""
-        self.ends_cycle = self.ends_run = True
+        self.ends_cycle = self.ends_run = self.is_scored = True

@@ -98,7 +98,7 @@ class Scorer:
             self._report(_describe(model, scores, current.elapsed_s, 0.0, refused=True))
         elif current.worker_scores and not model.other_code:
             self._report_compared(current)
-        elif self._strategy.workers_evaluate and not model.other_code:
+        elif current.is_scored and self._strategy.workers_evaluate and not model.other_code:
             self._report(self._score_everywhere(model, current.began_s, max(MIN_WAIT_S, current.elapsed_s)))
         if current.refusal == "unfinished":
             text = f"its model is unfinished, so the run continues from that of round {current.fallback.round_number}"
@@ -122,10 +122,10 @@ class Scorer:
         scores = merge_scores(combine_scores(by_node.values()), self.evaluator.score(model, shows_samples=True))
         self._report(_describe(model, scores, 0.0, 0.0))
 
-    def publish(self, round_number: int, model: GlobalModel, round_s: float) -> None:
+    def publish(self, round_number: int, model: GlobalModel, round_s: float, *, is_scored: bool = True) -> None:
         """Score the model of a round while the workers train the next, unless the log has its scores."""
         if self.published_round < round_number == model.round_number:
-            self.evaluator.publish(model, round_s)
+            self.evaluator.publish(model, round_s, is_scored=is_scored)
 
     def _score_everywhere(self, model: GlobalModel, began_s: float, limit_s: float) -> ModelEvaluated:
         """The event with the scores on the test data and the workers' scores."""

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from neuro_engine.chip import Chip, ChipError, available
 from neurofed.codecs import choose
-from neurofed.errors import ConfigError, UnknownChipError, nearest
+from neurofed.errors import ConfigError, UnknownChipError, UnknownSettingError, nearest
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup, is_strategy_object, protects_examples, require_compatible
 from neurofed.privacy.guarantee import Guarantee
@@ -86,6 +86,17 @@ def check_with_settings(run: RunSpec, settings: HasRounds, chips: Iterable[str],
         except ChipError as error:
             raise UnknownChipError(f"chip: {error}") from None
     _require_updates(run)
+
+
+def has_setting(kind: str, name: str, key: str, settings: Mapping[str, str]) -> bool:
+    """Whether a part of a run, such as the strategy `fedprox`, takes the setting `key` of `settings`."""
+    # The codec of the downloads decides which settings there are
+    tried = {one: value for one, value in settings.items() if one == key or (kind, one) == ("codec", "down")}
+    try:
+        _FACTORIES[kind](name, tried)
+    except ConfigError as error:  # `check` reports a wrong name or value
+        return not isinstance(error, UnknownSettingError)
+    return True
 
 
 def _check_carried_strategy(run: RunSpec, settings: object) -> bool:

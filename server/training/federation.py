@@ -24,6 +24,7 @@ from server.aggregation.base import Model
 from server.aggregation.tree import TREE
 from server.choice.deployment import Deployment
 from server.choice.selection import ModelSelection
+from server.client_classes import count_divided_classes, identify_shared_data
 from server.models.lineage import Lineage
 from server.models.new_classes import extend_checkpoint
 from server.own_data import expects_no_score
@@ -169,6 +170,8 @@ def _create_started_event(grid: Grid, prepared: PreparedRun, shared: Model, firs
         expects_no_score=not data.has_test_data and expects_no_score(prepared.run, held_out),
         uncounted_layers=network.uncounted_layers()[:MAX_UNCOUNTED_LAYERS],
         counted_share=network.coverage.counted_share if network.coverage else None,
+        client_classes=count_divided_classes(prepared.run, prepared.task),
+        data_identity=identify_shared_data(prepared.run, prepared.task),
     )
 
 

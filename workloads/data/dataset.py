@@ -35,6 +35,10 @@ class Dataset(ABC, Generic[E]):
     def __len__(self) -> int:
         return len(self.labels)
 
+    def sum_digests(self) -> int:
+        """The sum of a digest of each example and its label, which their order does not change; 0 if not known."""
+        return 0
+
     @abstractmethod
     def read(self, indices: Sequence[int], variation: int = 0) -> Sequence[E]:
         """Read some examples, in this order. Those that cannot be read are left out.
@@ -101,6 +105,11 @@ class Splits(Generic[E]):
     test: Dataset[E]
     classes: tuple[str, ...] = ()
     partitioned: bool = True
+
+    def identify(self) -> str:
+        """A text that tells these examples from others. Another division into the two sets does not change it."""
+        digest = (self.train.sum_digests() + self.test.sum_digests()) % (1 << 32)
+        return f"{len(self.train) + len(self.test)} examples" + (f" with the digest {digest:08x}" if digest else "")
 
 
 def file_splits(

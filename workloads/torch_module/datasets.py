@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
@@ -42,6 +43,15 @@ class ModuleData:
     def unseen(self) -> frozenset[int]:
         """The test examples that are scored, because no client trains on them. Raises `ExampleError` for none."""
         return frozenset(find_unseen(*(data.survey(range(len(data))) for data in (self.train, self.test))))
+
+    @cached_property
+    def digest(self) -> str:
+        """Of all examples in their order, and of their division into clients and test sets."""
+        digest = hashlib.sha256()
+        for data in (self.train, self.test):
+            for facts in data.survey(range(len(data))):
+                digest.update(f"{facts.source} {facts.content} {facts.label}\n".encode())
+        return digest.hexdigest()[:12]
 
     def list_notes(self) -> list[str]:
         """How the examples that were read differ from those of the Datasets."""

@@ -4,11 +4,11 @@ import json
 
 import pytest
 from click.testing import CliRunner
+from neurofed.cli.seeds import for_each_seed
 from support.processes import run
 
 from neurofed.cli import cli
 from neurofed.cli.local_run import RunEnd
-from neurofed.cli.seeds import for_each_seed
 
 
 @pytest.mark.parametrize("command", ["run", "simulate"])
