@@ -41,7 +41,10 @@ def list_targets(ledger: Ledger) -> Iterator[Row]:
         yield must(f"{net}: modelled energy, relative distance from the layers'", distance, "<=", 0.005)
     growth = read("start_growth", part="start")
     yield must("simulation: start with ten times the clients, times as long", growth, "<=", 12)
-    yield must("simulation: time of a round over a hand-written loop's", read("over_hand", part="round"), "<=", 1.8)
+    yield must("simulation: time of a round over a hand-written loop's", read("over_hand", part="round"), "<=", 1.15)
+    yield must("simulation: the same with counting", read("over_hand", part="counted round"), "<=", 1.8)
+    singly = read("over_one_by_one", part="start")
+    yield must("simulation: start on arrays, over that on examples that are read one by one", singly, "<=", 0.4)
 
 
 def main() -> None:
@@ -55,7 +58,9 @@ def main() -> None:
     if "simulation" in options.only:
         clients = many_clients.PER_ROUND if quick else 1000
         ledger.once({"part": "start"}, partial(many_clients.measure_start, clients))
-        ledger.once({"part": "round"}, partial(many_clients.measure_rounds, clients, 1 if quick else 9))
+        measure_rounds = partial(many_clients.measure_rounds, clients, 1 if quick else 25)
+        ledger.once({"part": "round"}, measure_rounds)
+        ledger.once({"part": "counted round"}, partial(measure_rounds, counts=True))
     if "peers" in options.only:
         reuse_heap()  # as in a worker, and for both contestants. A user's program that simulates has not
         with tempfile.TemporaryDirectory() as work:

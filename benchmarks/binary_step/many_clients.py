@@ -1,4 +1,4 @@
-"""`federate` with many clients and a tiny network of snnTorch: its start, and its rounds beside a hand-written loop."""
+"""`federate` with many clients and a tiny network of snnTorch: its start, and its rounds beside a loop in snnTorch."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import statistics
 import tempfile
 import time
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import cast
 
 import torch
 from support.results import Row
 from torch import Tensor, nn
-from torch.utils.data import TensorDataset
+from torch.utils.data import Dataset, TensorDataset
 
 import neurofed
 
@@ -40,34 +40,58 @@ class TinyNetwork(nn.Module):
         return total
 
 
+class _OwnDataset(Dataset[tuple[Tensor, ...]]):
+    """A user's class may compute each example, so NeuroFed must read them one by one."""
+
+    def __init__(self, *tensors: Tensor) -> None:
+        self.tensors = tensors
+
+    def __len__(self) -> int:
+        return len(self.tensors[0])
+
+    def __getitem__(self, index: int) -> tuple[Tensor, ...]:
+        return tuple(tensor[index] for tensor in self.tensors)
+
+
 def _draw_clients(count: int) -> list[TensorDataset]:
     torch.manual_seed(0)
     inputs, labels = torch.rand(count, _EXAMPLES, _FEATURES), torch.randint(_CLASSES, (count, _EXAMPLES))
     return [TensorDataset(*pair) for pair in zip(inputs, labels, strict=True)]
 
 
-def _federate(clients: list[TensorDataset], rounds: int, after_round: Callable[[], object]) -> None:
+def _federate(
+    clients: Sequence[TensorDataset | _OwnDataset],
+    rounds: int,
+    after_round: Callable[[], object],
+    *,
+    counts: bool = False,
+) -> None:
     inputs, labels = clients[0].tensors
     test = TensorDataset(1 - inputs, labels)  # a run does not score training examples
     with tempfile.TemporaryDirectory() as out, warnings.catch_warnings(action="ignore"):
         neurofed.federate(
             TinyNetwork(), clients, test, per_round=PER_ROUND, rounds=rounds, lr=_LR, optimizer="sgd",
-            batch_size=_BATCH, trace=False, out=out, progress=lambda _: after_round(),
+            momentum=0.0, batch_size=_BATCH, trace=counts, out=out, progress=lambda _: after_round(),
         )  # fmt: skip
 
 
-def _time_first_round_s(count: int) -> float:
-    clients, ends_s = _draw_clients(count), list[float]()
+def _time_first_round_s(count: int, kind: type[TensorDataset | _OwnDataset] = TensorDataset) -> float:
+    clients, ends_s = [kind(*client.tensors) for client in _draw_clients(count)], list[float]()
     began_s = time.process_time()
     _federate(clients, 1, lambda: ends_s.append(time.process_time()))
     return ends_s[0] - began_s
 
 
 def measure_start(few: int) -> Row:
-    """The CPU time until the first round has ended, with so many clients and with ten times as many."""
+    """The CPU time until the first round has ended, with so many clients and with ten times as many.
+
+    The latter are also timed in Datasets whose examples are checked one by one.
+    """
     _time_first_round_s(PER_ROUND)  # it imports the modules
     few_s, many_s = (_time_first_round_s(count) for count in (few, 10 * few))
-    return {"clients": few, "few_s": few_s, "many_s": many_s, "start_growth": many_s / few_s}
+    singly_s = _time_first_round_s(10 * few, _OwnDataset)
+    times = {"few_s": few_s, "many_s": many_s, "one_by_one_s": singly_s}
+    return {"clients": few, **times, "start_growth": many_s / few_s, "over_one_by_one": many_s / singly_s}
 
 
 def _run_round_by_hand(network: nn.Module, clients: list[TensorDataset]) -> None:
@@ -87,8 +111,8 @@ def _run_round_by_hand(network: nn.Module, clients: list[TensorDataset]) -> None
         parameter.data.copy_(total / PER_ROUND)
 
 
-def measure_rounds(count: int, rounds: int) -> Row:
-    """After each round of the simulator, the hand-written loop makes one."""
+def measure_rounds(count: int, rounds: int, *, counts: bool = False) -> Row:
+    """After each round of the simulator, the loop makes one. With `counts`, the simulator also models the cost."""
     clients, network, stamps_s = _draw_clients(count), TinyNetwork(), list[float]()
 
     def take_turn() -> None:
@@ -97,7 +121,7 @@ def measure_rounds(count: int, rounds: int) -> Row:
             _run_round_by_hand(network, clients)
         stamps_s.append(time.process_time())
 
-    _federate(clients, rounds + 1, take_turn)
+    _federate(clients, rounds + 1, take_turn, counts=counts)
     spans_s = [end - begin for begin, end in itertools.pairwise(stamps_s[1:])]
     ours_s, hand_s = spans_s[::2], spans_s[1::2]
     return {

@@ -348,7 +348,8 @@ def _find_rise(snapshot: Snapshot, examples: int) -> _Rise | None:
     window = _count_last_rounds(curve)
     before, after = curve[-window - 1], curve[-1]
     variance = (before * (1 - before) + after * (1 - after)) / examples if examples else 0.0
-    return _Rise(before, after, window, after - before > _STANDARD_ERRORS_IN_MARGIN * math.sqrt(variance))
+    rounds = scored[len(curve) - 1].round - scored[len(curve) - 1 - window].round  # not all may have a score
+    return _Rise(before, after, rounds, after - before > _STANDARD_ERRORS_IN_MARGIN * math.sqrt(variance))
 
 
 def _count_last_rounds(curve: Sequence[float]) -> int:

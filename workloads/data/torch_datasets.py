@@ -6,7 +6,7 @@ import bisect
 import itertools
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, partial
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 import torch
@@ -24,7 +24,18 @@ Collate: TypeAlias = Callable[[list[Any]], Any]
 """Makes a batch of examples, as the `collate_fn` of a DataLoader does."""
 _LENGTH_SAMPLES = 32
 _TORCH_TYPES = {np.float32: torch.float32, np.bool_: torch.bool, np.int64: torch.int64}
+_NUMPY_TYPES = frozenset(
+    (torch.bool, torch.uint8, torch.int8, torch.int16, torch.int32, torch.int64, torch.half, torch.float, torch.double)
+)
 _TARGET_COLUMNS = ("label", "labels", "target", "targets", "class", "y")
+
+
+class ArrayExamples(NamedTuple):
+    """Some `rows` of a data set's `inputs` (N, ...) and `classes` (N,)."""
+
+    inputs: np.ndarray[Any, Any]
+    classes: np.ndarray[Any, Any]
+    rows: list[int]
 
 
 class TorchDataset:
@@ -62,12 +73,19 @@ class TorchDataset:
         part, position = self._find_part(index)
         return self._names[part], position
 
+    def group_by_part(self, indices: Sequence[int]) -> list[list[int]]:
+        """Divide indices wherever the next one belongs to another part."""
+        parts = np.searchsorted(self._starts, indices, side="right")
+        return [group.tolist() for group in np.split(np.asarray(indices), np.flatnonzero(np.diff(parts)) + 1)]
+
     def _find_part(self, index: int) -> tuple[int, int]:
         part = bisect.bisect_right(self._starts, index) - 1
         return part, int(index) - self._starts[part]
 
     def read(self, indices: Sequence[int]) -> list[Pair]:
         """Read some examples. Transforms of the data sets apply at each call."""
+        if len(indices) > 1 and (found := self.find_arrays(indices)):
+            return [(found.inputs[row, ...], found.classes[row, ...]) for row in found.rows]
         examples: list[Pair] = []
         for index in indices:
             part, position = self._find_part(index)
@@ -79,6 +97,21 @@ class TorchDataset:
             else:
                 examples.append(split_example(example, f"{self._names[part]}[{position}]", self._find_white))
         return examples
+
+    def find_arrays(self, indices: Sequence[int]) -> ArrayExamples | None:
+        """Where some examples are, if they are of one part, and that is just an array of inputs and one of classes."""
+        part, _ = self._find_part(min(indices))
+        if self._collate or not 0 <= min(indices) <= max(indices) < self._starts[min(part + 1, len(self._parts))]:
+            return None
+        data, positions = self._parts[part], [index - self._starts[part] for index in indices]
+        while type(data) is torch.utils.data.Subset:
+            data, positions = data.dataset, [int(data.indices[position]) for position in positions]
+        columns = data.tensors if type(data) in (_Rows, torch.utils.data.TensorDataset) else ()
+        if len(columns) != 2 or not all(map(_is_plain_array, columns)):
+            return None
+        inputs, targets = (x.numpy(force=True) if type(x) is Tensor else x for x in columns)
+        has_classes = targets.ndim == 1 and targets.dtype.kind in "biu"
+        return ArrayExamples(inputs, targets, positions) if has_classes and inputs.size else None
 
     def ends_in_length(self) -> bool:
         """Whether the last of an example's three parts is the length of its first, and so is not the target."""
@@ -93,6 +126,13 @@ class TorchDataset:
     def class_names(self) -> tuple[str, ...]:
         """The names that the first data set has for its classes; empty if it has none."""
         return _read_class_names(_find_named(self._parts[0]))
+
+
+def _is_plain_array(column: object) -> bool:
+    if type(column) is Tensor:
+        is_dense = column.layout is torch.strided and not column.is_nested
+        return is_dense and column.is_cpu and column.dtype in _NUMPY_TYPES
+    return type(column) is np.ndarray and column.dtype.kind in "biuf" and column.dtype.isnative
 
 
 def spread_indices(size: int, count: int) -> list[int]:
@@ -201,13 +241,13 @@ class _Rows:
     """Arrays or lists of the same length as a data set."""
 
     def __init__(self, arrays: Sequence[Any]) -> None:
-        self._arrays = [x if isinstance(x, Tensor | list) else np.asarray(x) for x in arrays]
+        self.tensors = [x if isinstance(x, Tensor | list) else np.asarray(x) for x in arrays]
 
     def __len__(self) -> int:
-        return len(self._arrays[0])
+        return len(self.tensors[0])
 
     def __getitem__(self, index: int) -> tuple[Any, ...]:
-        return tuple(array[index] for array in self._arrays)
+        return tuple(array[index] for array in self.tensors)
 
 
 def to_dataset(name: str, data: Any) -> Any:

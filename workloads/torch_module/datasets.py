@@ -42,14 +42,14 @@ class ModuleData:
     @cached_property
     def unseen(self) -> frozenset[int]:
         """The test examples that are scored, because no client trains on them. Raises `ExampleError` for none."""
-        return frozenset(find_unseen(*(data.survey(range(len(data))) for data in (self.train, self.test))))
+        return frozenset(find_unseen(self.train.all_facts, self.test.all_facts))
 
     @cached_property
     def digest(self) -> str:
         """Of all examples in their order, and of their division into clients and test sets."""
         digest = hashlib.sha256()
         for data in (self.train, self.test):
-            for facts in data.survey(range(len(data))):
+            for facts in data.all_facts:
                 digest.update(f"{facts.source} {facts.content} {facts.label}\n".encode())
         return digest.hexdigest()[:12]
 

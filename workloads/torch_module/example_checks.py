@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 
 import torch
 
@@ -11,7 +12,7 @@ from neuro_engine.interop.module_copy import preserve_hook_lists
 from neurofed.errors import ExampleError
 from neurofed.system.memory import is_shortage
 from workloads.torch_module.example_spec import ExampleSpec
-from workloads.torch_module.survey import ExampleFacts, Examples, Shape
+from workloads.torch_module.survey import ExampleFacts, Examples, Shape, list_distinct
 from workloads.training.random_state import preserve_random_state
 
 _MAX_PEAK_FACTOR = 100
@@ -36,9 +37,11 @@ class ExampleChecker:
         """Check all examples, which train or are only scored. Each is read only once in a process."""
         if not (facts := examples.survey()):
             return
-        for one in facts:
+        for one in list_distinct(facts, attrgetter("has_nan", "has_infinity", "label", "target_shape")):
             self._check_values(one)
             self._check_target(one)
+        if all(one.shapes == self._spec.shapes for one in facts):
+            facts = facts[:1]  # it stands for all in the checks of shapes
         self._check_axes(facts)
         self._check_lengths(facts)
         for pair in self._choose_pairs(facts):

@@ -281,6 +281,6 @@ class Findings:
 
 def count_labels(*datasets: SurveyedDataset) -> int:
     """The number of classes that the targets show. A one-hot vector has a value for each."""
-    facts = [one for dataset in datasets for one in dataset.survey(range(len(dataset)))]
+    facts = [one for dataset in datasets for one in dataset.all_facts]
     counts = (max(one.label + 1, math.prod(one.target_shape)) for one in facts if isinstance(one.label, int))
     return max(counts, default=len({one.label for one in facts}))

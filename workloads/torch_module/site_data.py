@@ -93,7 +93,7 @@ def _list_files(folder: Path) -> list[Path]:
 
 def _name_examples(folder: Path, datasets: Sequence[SurveyedDataset]) -> tuple[list[Example], dict[str, LoadedRow]]:
     """The examples of one Dataset, or of a training set and a test set, and their places."""
-    surveys = [dataset.survey(range(len(dataset))) for dataset in datasets]
+    surveys = [dataset.all_facts for dataset in datasets]
     kept: list[Sequence[int]] = [range(len(dataset)) for dataset in datasets]
     if is_divided := len(datasets) > 1:
         kept[1] = find_unseen(*surveys)

@@ -58,7 +58,7 @@ from workloads.torch_module.refusals import (
 )
 from workloads.torch_module.scoring import score_module
 from workloads.torch_module.settings import ModuleSettings, check_settings
-from workloads.torch_module.survey import Examples
+from workloads.torch_module.survey import AllExamples, Examples
 from workloads.torch_module.targets import to_class_numbers
 from workloads.torch_module.wrapped_optimizers import is_private
 from workloads.training.balancing import BalancedLoss, adjust_loss
@@ -144,7 +144,7 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         classes = self.findings.listed_classes
         if self.settings.data != registry.OWN:
             shared = self.workload.data.train, self.workload.data.test
-            train, test = (Examples(dataset.list_rows(), self.findings.find_class) for dataset in shared)
+            train, test = (AllExamples(dataset, self.findings.find_class) for dataset in shared)
             return Splits(train, test, classes)
         if not self.workload.load:
             return file_splits(own, classes, self._read_file)
