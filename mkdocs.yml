@@ -41,7 +41,7 @@ nav:
   - Contents: contents.md
   - Start: [install.md, first-run.md, how-it-works.md, presets.md, data.md]
   - Guides:
-      - Run a federation: [compose.md, boards.md, monitor.md, runs.md, algorithms.md, scale.md, privacy.md]
+      - Run a federation: [compose.md, boards.md, monitor.md, runs.md, algorithms.md, study.md, scale.md, privacy.md]
       - Train a model: [video.md, images.md, super-resolution.md, captions.md]
       - Use a model: [predict.md, cameras.md]
       - Your own chip, network or algorithm: [chip.md, meter.md, python.md, own-algorithm.md, flower.md]

@@ -1,7 +1,8 @@
 """The simulator compared with a loop written by hand, pfl and Flower's Ray engine, and the bits of all their results.
 
-Times are CPU time: the median of rounds that alternate, on one thread. Every row trains the same network on the same
-data. `make .venv/interop` installs pfl, and the extra `simulation` Ray. If one is not installed, the benchmark says so,
+Times are CPU time: the median of rounds that alternate, on one thread. Every row trains the same layers on the same
+data: the loop and pfl in snnTorch, the others on our kernels. A study's time is wall time, so it needs an idle machine.
+`make .venv/interop` installs pfl, and the extra `simulation` Ray. If one is not installed, the benchmark says so,
 and its target counts as missed. The loop written by hand computes no metrics and writes no checkpoint. The simulator
 always does both.
 """
@@ -23,10 +24,11 @@ from typing import Any
 
 from support.flower_engines import start_flower
 from support.places import PEERS
-from support.results import finish, must, parse_arguments
+from support.results import finish, make_parser, must
 
 from benchmarks.simulate import peers, workload
 from benchmarks.simulate.hand import HandLoop
+from benchmarks.simulate.study import measure_study
 from neurofed.options import spec
 from neurofed.simulation import run as simulation
 from neurofed.storage.run_folder import EVENTS_FILE, STATE_FOLDER
@@ -34,6 +36,8 @@ from server.aggregation import rule
 from server.aggregation.base import Update
 
 CHIP = spec.DEFAULT_CHIP
+_Results = tuple[list[dict[str, Any]], list[dict[str, Any]]]
+"""The rows of a part, and its targets."""
 _PATIENCE_S = 500.0
 _MIB = 1 << 20
 _SAME = {"preset": "tiny", "workers": 2, "seed": 5, "num-server-rounds": 2}
@@ -218,41 +222,61 @@ def _ratio(rows: Sequence[dict[str, Any]], way: str, to: str) -> float | None:
     return found[way] / found[to] if way in found and to in found else None
 
 
-def main() -> None:
-    """Run the benchmark."""
-    options = parse_arguments(__doc__)
-    os.environ.setdefault("OMP_NUM_THREADS", "1")
-    sys.path.append(str(PEERS))
-    quick = options.quick
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        workload.install(folder / "package")
-        sys.path.insert(0, str(folder / "package"))
-        small = compare(folder, "small", 50, 3 if quick else 11, 1 if quick else 3)
-        large = compare(folder, "large", 2 if quick else 10, 3 if quick else 6, 1 if quick else 3)
-        memory = memory_row(_new_folder(folder / "memory"), *((40, 4, 6) if quick else (1000, 50, 200)))
-        tree = tree_row()
-        rest = (
-            []
-            if quick
-            else [ray_row(_new_folder(folder / "ray-time"), 10, 6), same_bits_row(_new_folder(folder / "bits"))]
-        )
-    rows = [*small, *large, *rest, memory, tree]
+def _measure_rounds(folder: Path, *, quick: bool) -> _Results:
+    small = compare(folder, "small", 50, 3 if quick else 11, 1 if quick else 3)
+    large = compare(folder, "large", 2 if quick else 10, 3 if quick else 6, 1 if quick else 3)
     metrics = "simulator, metrics"
-    musts = [
+    return [*small, *large], [
         must("large net, ratio to hand-written loop", _ratio(large, metrics, "hand-written loop"), "<=", 1.10),
-        must("small net, ratio to hand-written loop", _ratio(small, metrics, "hand-written loop"), "<=", 1.5),
+        must("small net, ratio to hand-written loop", _ratio(small, metrics, "hand-written loop"), "<=", 1.15),
         must("large net, pfl with metrics over ours", _ratio(large, "pfl, metrics", metrics), ">=", 1.0),
         must("small net, pfl with metrics over ours", _ratio(small, "pfl, metrics", metrics), ">=", 1.0),
+    ]
+
+
+def _measure_engines(folder: Path, *, quick: bool) -> _Results:
+    memory = memory_row(_new_folder(folder / "memory"), *((40, 4, 6) if quick else (1000, 50, 200)))
+    tree = tree_row()
+    musts = [
         must("peak RSS, MiB", memory["peak_rss_mib"], "<=", 3072.0),
         must("RSS of the last quarter over the second", memory["growth"], "<=", 1.1),
         must("two-level tree, differing values", float(tree["differing_bits"]), "==", 0.0),
     ]
-    if not quick:
-        _, bits = rest
-        different = len({value for key, value in bits.items() if key != "row"})
-        musts.append(must("different global models of four engines", float(different), "==", 1.0))
-    finish("simulate", options, (0, 5), rows, musts, [name for name in ("pfl", "ray") if _installed(name)])
+    if quick:
+        return [memory, tree], musts
+    on_ray, bits = ray_row(_new_folder(folder / "ray-time"), 10, 6), same_bits_row(_new_folder(folder / "bits"))
+    different = len({value for key, value in bits.items() if key != "row"})
+    musts.append(must("different global models of four engines", float(different), "==", 1.0))
+    return [on_ray, bits, memory, tree], musts
+
+
+def _measure_study(folder: Path, *, quick: bool) -> _Results:
+    row = measure_study(folder, 1 if quick else 10)
+    return [row], [
+        must("a study's wall time over that of its runs one by one", row["over_singles"], "<=", 0.6),
+        must("a study's models that differ from those of the single runs", float(row["other_models"]), "==", 0.0),
+    ]
+
+
+_PARTS = {"rounds": _measure_rounds, "engines": _measure_engines, "study": _measure_study}
+
+
+def main() -> None:
+    """Run the benchmark."""
+    parser = make_parser(__doc__)
+    parser.add_argument("--only", nargs="+", choices=_PARTS, default=list(_PARTS), help="measure only these parts")
+    options = parser.parse_args()
+    os.environ.setdefault("OMP_NUM_THREADS", "1")
+    sys.path.append(str(PEERS))
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        workload.install(folder / "package")
+        sys.path.insert(0, str(folder / "package"))
+        results = [_PARTS[part](folder, quick=options.quick) for part in options.only]
+    rows = [row for of_part, _ in results for row in of_part]
+    musts = [target for _, of_part in results for target in of_part]
+    packages = [name for name in ("pfl", "ray", "snntorch") if _installed(name)]
+    finish("simulate", options, (0, 5), rows, musts, packages)
 
 
 def _installed(package: str) -> bool:

@@ -21,6 +21,7 @@ from support.testbed.journal import Journal
 from torch.nn import functional
 
 from benchmarks.simulate import workload
+from benchmarks.simulate.hand import PlainNetwork
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_FILE
 
 _POLL_S, _PATIENCE_S = 0.05, 500.0
@@ -60,7 +61,7 @@ def pfl_rounds_s(net: str, clients: int, cohort: int, rounds: int, *, with_metri
             stamps.append(time.process_time())
             return False, Metrics()
 
-    module = _adapt_to_pfl(workload.build(net))
+    module = _adapt_to_pfl(PlainNetwork(net))
     model = PyTorchModel(
         model=module,
         local_optimizer_create=torch.optim.SGD,
@@ -92,7 +93,6 @@ def pfl_rounds_s(net: str, clients: int, cohort: int, rounds: int, *, with_metri
 
 def _adapt_to_pfl(network: Any) -> Any:
     """Add the methods that pfl calls to a network."""
-    network.set_precision("fp32")
 
     def outputs(self: Any, inputs: torch.Tensor) -> torch.Tensor:
         result: torch.Tensor = self(inputs.expand(workload.STEPS, *inputs.shape))

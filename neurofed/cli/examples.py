@@ -30,7 +30,7 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
     "upscale": {"Enlarge a photo four times": "photo.jpg -o large.png", "Double a folder": "photos --scale 2 -o large"},
     "compare": {
         "Compare two runs, and write an HTML page": "first second --html comparison.html",
-        "Means over seeds, for a paper": "runs/alpha-* --csv table.csv --plot table.svg",
+        "Means over seeds, for a paper": "runs/alpha-* --latex table.tex --curves curves.svg",
     },
     "export": {
         "Take a model to another machine": "first --model first.safetensors",

@@ -58,6 +58,7 @@ OPTIONS = {
     "deadline_s": {"deadline_s": 1000},
     "equal_weights": {"equal_weights": True},
     "allow_other_code": {"allow_other_code": True},
+    "score_every": {"score_every": 2},
     "local_steps": {"local_steps": 2},
     "buffer": {"buffer": 2},
     "late_layers": {"late_layers": 1, "warm_up": 1},
