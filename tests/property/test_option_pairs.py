@@ -628,7 +628,7 @@ def write_run_file(row, folder, spy, sources):
     "rows", [slice(1), *(pytest.param(slice(first, None, 3), marks=pytest.mark.drill) for first in (1, 2, 3))], ids=str
 )
 def test_several_seeds_meet_each_option(rows, tmp_path, spy, sources):
-    """The second run of a study is the run of its seed alone. Only the commands have this option."""
+    """The second run of a study is the run of its seed alone. Only the commands take lists."""
     for index, row in enumerate(list_rows_with_each_value()[rows]):
         folder = tmp_path / str(index)
         folder.mkdir()
@@ -643,6 +643,28 @@ def test_several_seeds_meet_each_option(rows, tmp_path, spy, sources):
             single = json.loads(processes.run(*command, "run.toml", "--json", "--seed=5", folder=folder).stdout)
             for figure in ("model_sha256", "metrics", "energy_j"):
                 assert second["final"][figure] == single["final"][figure], (row, figure)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "rows", [slice(1), *(pytest.param(slice(first, None, 3), marks=pytest.mark.drill) for first in (1, 2, 3))], ids=str
+)
+def test_score_every_meets_each_option(rows, tmp_path, spy, sources):
+    """It changes no trained model. Round 1 has scores only if they decide something."""
+    for index, row in enumerate(list_rows_with_each_value()[rows]):
+        folder = tmp_path / str(index)
+        folder.mkdir()
+        run = write_run_file(row, folder, spy, sources)
+        needs_processes = run.buffer or is_masked(run) or protects_examples(run)
+        command = ("run", "--http=off") if needs_processes else ("simulate", "--processes=1")
+        study = processes.run(*command, "run.toml", "--json", "--score-every=1,2", folder=folder)
+        assert study.returncode == 0, (row, study.stderr)
+        usual, sparse = (report["rounds"] for report in json.loads(study.stdout))
+        assert [bool(one["metrics"]) for one in sparse[1:]] == [bool(one["metrics"]) for one in usual[1:]], row
+        assert run.max_drop or not sparse[0]["metrics"], row
+        if not (run.buffer or adds_noise(run)):  # these runs differ anyway
+            for figure in ("model_sha256", "metrics"):
+                assert [one[figure] for one in sparse[1:]] == [one[figure] for one in usual[1:]], (row, figure)
 
 
 @pytest.mark.drill

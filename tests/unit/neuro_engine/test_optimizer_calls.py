@@ -15,6 +15,10 @@ OPTIMIZERS = {
     "rate as a tensor": lambda groups: Adam(groups, torch.tensor(0.1), fused=True),
     "not fused": lambda groups: Adam(groups, 0.1),
     "SGD": lambda groups: SGD(groups, 0.1, 0.9),
+    "plain SGD": lambda groups: SGD(groups, 0.1),
+    "Nesterov": lambda groups: SGD(groups, 0.1, 0.9, nesterov=True),
+    "dampened": lambda groups: SGD(groups, 0.1, 0.9, dampening=0.5),
+    "SGD with decay": lambda groups: SGD(groups, 0.1, weight_decay=0.1),
 }
 
 
