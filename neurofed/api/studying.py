@@ -104,7 +104,7 @@ def study(
         target: the table counts the rounds until this accuracy, from 0 to 1. For a model without an accuracy, it is a
             loss. None is the best value that all runs have reached.
         processes: how many runs train at once; 0 means one for each core. With 1, they train in this process.
-        device: as for `run`. With a list such as `cuda:0,cuda:1`, the processes take the devices in turn.
+        device: as for `run`. With a list such as `cuda:0,cuda:1`, each GPU trains one run at a time.
         ray: as for `run`. The runs share the cluster.
         progress: whether to print a line for each run, and the table.
         options: those of `federate` or `run`. Each of them, and each entry of `settings`, may be a list. A setting such

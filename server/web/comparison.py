@@ -9,7 +9,7 @@ from neurofed.report.comparison import compare_runs, read_simulation_options
 from neurofed.report.data import JsonObject, report_data
 from neurofed.report.page import TEMPLATES
 from neurofed.report.seed_plot import draw_study
-from neurofed.report.seed_tables import GROUP_CAPTION, build_group_tables, has_means, list_group_remarks
+from neurofed.report.seed_tables import build_group_tables, explain_columns, has_means, list_group_remarks
 from server.runs.run import Run
 
 MAX_COMPARED: Final = 40
@@ -26,6 +26,6 @@ def compare_view(runs: Sequence[Run]) -> JsonObject:
         "charts": [TEMPLATES.render("chart.svg", chart=chart) for chart in figure.charts],
         "groups": [group["runs"] for group in data["groups"]],
         "tables": [{"head": table.head, "rows": table.rows} for table in tables],
-        "tables_caption": GROUP_CAPTION if tables else "",
+        "tables_caption": explain_columns(data) if tables else "",
         "remarks": list(filter(None, [*list_group_remarks(data), data["cost_warning"]])),
     }

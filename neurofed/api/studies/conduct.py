@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing
-from itertools import cycle, islice
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
@@ -60,17 +59,15 @@ class Machine(NamedTuple):
 
     def divide(self, runs: int) -> tuple[int, int]:
         """How many of so many runs train at once, and the processes of each; 0 for the default."""
-        total = self.processes or self._count_default_processes()
-        at_once = min(runs, total, count_cores() if self.ray else total)
-        is_default = not self.processes and (self.ray or at_once == 1)
+        total, gpus = self.processes or count_cores(), len(set(self.devices) - {"cpu"})
+        # A run divides a GPU's memory among its own processes, so no two runs share one
+        at_once = min(runs, total, gpus or total, count_cores() if self.ray else total)
+        is_default = not self.processes and (self.ray or gpus or at_once == 1)
         return at_once, 0 if is_default else total // at_once
 
-    def _count_default_processes(self) -> int:
-        if set(self.devices) == {"cpu"}:
-            return count_cores()
-        from neurofed.simulation.run import most_processes  # it imports torch
-
-        return most_processes(count_cores(), self.devices)
+    def list_devices(self, at_once: int) -> list[str]:
+        """The device of each run that trains at once."""
+        return [name for name in dict.fromkeys(self.devices) if name != "cpu"][:at_once] or ["cpu"] * at_once
 
 
 class StudyEnd(NamedTuple):
@@ -169,7 +166,7 @@ def _train(
         if train := stack.enter_context(runs.share(folder.path)) if at_once > 1 else None:
             logs = folder.path / LOGS_FOLDER
             echo(f"{at_once} runs train at once, and write their rounds to {logs}")
-            yield from train_in_processes(train, orders, list(islice(cycle(machine.devices), at_once)), logs, lock)
+            yield from train_in_processes(train, orders, machine.list_devices(at_once), logs, lock)
         else:
             yield from _train_here(runs.train, orders)
 

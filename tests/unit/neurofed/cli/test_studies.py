@@ -70,6 +70,8 @@ def test_each_combination_is_one_run(options, variants, tmp_path, monkeypatch):
 
 def test_the_runs_divide_the_processes():
     assert [Machine(8).divide(runs) for runs in (1, 3, 20)] == [(1, 8), (3, 2), (8, 1)]
+    with_gpus = Machine(8, ("cuda:0", "cuda:1", "cuda:0"))
+    assert (with_gpus.divide(20), with_gpus.list_devices(2)) == ((2, 4), ["cuda:0", "cuda:1"])
 
 
 @pytest.mark.slow

@@ -216,8 +216,8 @@ def test_pages_load_nothing_run_nothing_and_escape_all(page: Any) -> None:
 def test_the_page_shows_the_figures_of_the_data_with_where_they_come_from() -> None:
     data = compared(a_run("one", [0.25, 0.5]), a_run("two", [0.5], energy_j=3.0))
     cells = Page(render_comparison(data)).cells
-    energy = cells.index("energy")
-    assert cells[energy : energy + 4] == ["energy", "modelled", "4 J", "3 J"]
+    energy = cells.index("energy of the chips")
+    assert cells[energy : energy + 4] == ["energy of the chips", "modelled", "4 J", "3 J"]
     up = cells.index("bytes up")
     assert cells[up : up + 4] == ["bytes up", "measured", "20 B", "10 B"]
     spent = cells.index("energy until then")
@@ -232,7 +232,7 @@ def test_the_command_prints_a_table_json_and_a_page(tmp_path: Path) -> None:
     rows = {line.split("  ")[0].strip(): line.split() for line in table.splitlines()}
     assert "[bold]two" in table
     assert rows["seed"] == ["seed", "differs", "1", "2"]
-    assert rows["energy"] == ["energy", "modelled", "4", "J", "2", "J"]
+    assert rows["energy of the chips"][4:] == ["modelled", "4", "J", "2", "J"]
     assert rows["all reached accuracy 50.0 %"]
     page = tmp_path / "page.html"
     asked = CliRunner().invoke(compare, [*names, *out, "--json", "--html", str(page)], catch_exceptions=False).output
@@ -302,8 +302,10 @@ def test_runs_that_differ_only_in_their_seed_are_averaged(tmp_path: Path, monkey
     assert (dropping["clients.dropout"], dropping["seeds"], dropping["accuracy_std"]) == ("0.5", "1", "")
     page = Path("t.html").read_text()
     assert "<script" not in page
-    for shown in (printed, page, "".join(ElementTree.parse("t.svg").getroot().itertext())):
-        assert "60.0 % ± 10.0 %" in shown
+    for shown in (printed, page):
+        assert "accuracy (%)" in shown
+        assert "60.0 ± 10.0" in shown
+    assert "60.0 % ± 10.0 %" in "".join(ElementTree.parse("t.svg").getroot().itertext())
 
 
 def test_each_output_says_which_runs_kept_round_0(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
