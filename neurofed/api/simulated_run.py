@@ -104,7 +104,7 @@ def simulate_run(
 
     run.log.subscribe(follow)
     try:
-        processes = count_processes(options.per_round) if on_ray else 1
+        processes = count_processes(options.per_round, devices) if on_ray else 1
         with stop_on_interrupt(lambda: stop(KeyboardInterrupt()), [signal.SIGINT]), _borrow_process():
             simulation.train(
                 run,

@@ -147,9 +147,7 @@ def simulate(
         if not as_json:
             _print_progress(run, resumed=local_run.resumed)
         with stop_on_interrupt(run.stop):
-            most = (
-                connection.count_processes(plan.per_round) if ray else simulation.most_processes(plan.per_round, device)
-            )
+            most = (connection.count_processes if ray else simulation.most_processes)(plan.per_round, device)
             count = min(processes, local_run.spec.workers) or most
             outcome = simulation.train(
                 run, plan, count, local_run.data, device, shows_progress=not as_json, on_ray=bool(ray)

@@ -19,11 +19,12 @@ from neurofed.local_fleet import LocalData, count_processes_per_device, require_
 from neurofed.options.compatibility import RunSetup, require_compatible
 from neurofed.simulation.clock import ClockStore, SimulatedClock
 from neurofed.simulation.grid import SimulatedGrid
+from neurofed.simulation.on_ray.connection import count_actors_per_gpu
 from neurofed.simulation.pool import InProcessExecutor, ProcessExecutor, TaskExecutor
 from neurofed.simulation.population import Client, Population
 from neurofed.storage.files import write_atomically
 from neurofed.storage.run_folder import CHECKPOINTS_FOLDER, SIMULATION_FILE
-from neurofed.system.processors import count_cores
+from neurofed.system.processors import count_cores, count_default_processes
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
 from neurofed.v1.monitor_pb2 import DataAgreed, RunNoted
@@ -180,8 +181,7 @@ def train(
     if own_process:
         torch.set_num_threads(1)
         spare_compiler()
-    processes_on_first = count_processes_per_device(devices, processes)[devices[0]] if processes > 1 else 1
-    device_name = device.use(devices[0], processes_on_first)
+    device_name = device.use(devices[0], _count_sharers(processes, devices, on_ray=on_ray))
     _compare_devices(run, device_name)
     spec = run.snapshot.spec
     population = _create_population(spec, options)
@@ -237,9 +237,15 @@ def train(
 
 
 def most_processes(per_round: int, devices: Sequence[str] = ("cpu",)) -> int:
-    """The default number of processes: one for each core or GPU, but at most one for each client in a round."""
-    fitting = count_cores() if set(devices) == {"cpu"} else len(devices)
-    return max(1, min(fitting, per_round))
+    """The default number of processes: as many as fit this machine, but at most one for each client in a round."""
+    return count_default_processes(per_round, count_cores(), len(set(devices) - {"cpu"}))
+
+
+def _count_sharers(processes: int, devices: Sequence[str], *, on_ray: bool) -> int:
+    """The processes that use the aggregator's device, including its own."""
+    if on_ray:
+        return count_actors_per_gpu(processes, devices[0]) + 1
+    return count_processes_per_device(devices, processes)[devices[0]] if processes > 1 else 1
 
 
 def _create_executor(
@@ -263,7 +269,8 @@ def _create_executor(
         from neurofed.simulation.on_ray.executor import RayExecutor
         from neurofed.simulation.on_ray.shipping import RunParcels
 
-        parcels = RunParcels(run.folder, run.snapshot.spec, population.clients, data)
+        actors_per_gpu = count_actors_per_gpu(processes, devices[0])
+        parcels = RunParcels(run.folder, run.snapshot.spec, population.clients, data, actors_per_gpu)
         return RayExecutor(run.folder, parcels, processes, check, note, shows_progress=shows_progress)
     if processes == 1:
         return InProcessExecutor(run.folder, check, data, shows_progress=shows_progress)

@@ -7,6 +7,7 @@ import os
 
 _MAX_DEFAULT_THREADS = 8
 """A layer's work is rarely cut into more parts."""
+_PROCESSES_PER_GPU = 1
 
 
 def count_cores() -> int:
@@ -22,3 +23,9 @@ def choose_threads(*, workers: int = 1, has_camera: bool = False) -> int:
     with contextlib.suppress(KeyError, ValueError):
         threads = min(threads, int(os.environ["OMP_NUM_THREADS"]))
     return max(1, threads)
+
+
+def count_default_processes(per_round: int, cores: int, gpus: int) -> int:
+    """The processes of a simulation: one for each core, as far as the GPUs and the clients of a round can use them."""
+    fitting = min(cores, gpus * _PROCESSES_PER_GPU) if gpus else cores
+    return max(1, min(fitting, per_round))

@@ -1,11 +1,13 @@
 """What `--device cuda` promises, with real processes. `python -m benchmarks.gpu` runs these tests."""
 
 import json
+import sys
 from pathlib import Path
 
 import pytest
 import torch
 from support.common import need
+from support.offline_ray import ADDRESS, need_isolated_ray, start_cluster
 from support.user_networks import NETWORKS
 from torch.utils.data import TensorDataset
 
@@ -45,6 +47,16 @@ def test_real_workers_and_simulations_in_any_number_of_processes_train_the_same_
         simulated = report(federation, "simulate", *BRIEF, "--clients", "3", "--processes", processes)
         assert digests(simulated) == digests(real)
         assert simulated["final"]["energy_j"] == real["final"]["energy_j"]
+
+
+def test_ray_trains_on_the_gpus_of_its_nodes_with_the_same_bits(federation, tmp_path_factory):
+    need_isolated_ray()
+    asked = ("simulate", *BRIEF, "--clients", "3")
+    with start_cluster(tmp_path_factory.mktemp("ray")) as cluster:
+        command = [sys.executable, "-m", "neurofed", *asked, "--ray", ADDRESS, "--json"]
+        done = cluster.run(command, cluster.folder / "driver")
+    assert done.returncode == 0, done.stderr
+    assert digests(json.loads(done.stdout)) == digests(report(federation, *asked, "--processes", "1"))
 
 
 def test_a_killed_run_resumes_with_the_same_bits(federation):

@@ -134,12 +134,18 @@ def test_the_clients_folders_and_a_backbone_reach_the_node(shared_cluster, folde
     await_clean_node(shared_cluster, "second")
 
 
+def test_a_gpu_is_refused_if_the_cluster_offers_none(shared_cluster, folder):
+    script = f"from neurofed.simulation.on_ray.connection import connect\nwith connect({ADDRESS!r}, ['cuda:0']): pass"
+    done = shared_cluster.run([sys.executable, "-c", script], folder)
+    assert ("the cluster offers no GPU" in done.stderr) != Path("/dev/nvidiactl").exists(), done.stderr
+
+
 def test_the_working_folder_stays_with_the_driver_under_uv_run(shared_cluster, folder):
     if not (uv := Path(sys.executable).with_name("uv")).exists():
         pytest.skip("needs uv in the environment")
     script = (
         "import ray; from neurofed.simulation.on_ray.connection import connect\n"
-        f"with connect({ADDRESS!r}, []): print(dict(ray.get_runtime_context().runtime_env))"
+        f"with connect({ADDRESS!r}, ['cpu']): print(dict(ray.get_runtime_context().runtime_env))"
     )
     under_uv = [str(uv), "run", "--offline", "--no-cache", "--no-project"]
     done = shared_cluster.run([*under_uv, "--python", sys.executable, "python", "-c", script], folder)

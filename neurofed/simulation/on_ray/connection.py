@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import signal
 import socket
 import threading
@@ -12,6 +13,7 @@ from typing import Any, Final
 
 from neurofed.errors import ConfigError, UnreachableError
 from neurofed.plugins import import_extra
+from neurofed.system.processors import count_default_processes
 
 AUTO: Final = "auto"
 """As in Ray: the cluster in $RAY_ADDRESS, or else the one that this machine has joined."""
@@ -31,7 +33,7 @@ def connect(address: str, devices: Sequence[str]) -> Iterator[None]:
     A connection that the user's program has made with `ray.init` is used, and stays open.
 
     Raises:
-        ConfigError: if Ray is not installed, the address is malformed, or a device is a GPU.
+        ConfigError: if Ray is not installed, the address is malformed, or the cluster cannot serve the devices.
         UnreachableError: if no cluster at this address accepts this process.
     """
     if address == "":
@@ -39,25 +41,45 @@ def connect(address: str, devices: Sequence[str]) -> Iterator[None]:
         return
     if address != AUTO:
         _split_address(address)
-    if gpus := [name for name in devices if name != "cpu"]:
+    if len(set(devices)) > 1:
         raise ConfigError(
-            f"--ray trains only on CPUs, but the device is {gpus[0]!r}: use --device cpu, or remove --ray"
+            f"--ray: expected one device, got {','.join(devices)}: with --device cuda, Ray assigns the cluster's GPUs"
         )
     ray = import_ray()
     if ray.is_initialized():
         _require_same_cluster(address, ray.get_runtime_context().gcs_address)
+        _require_gpus(devices[0])
         yield
         return
     try:
         _join(ray, address)
+        _require_gpus(devices[0])
         yield
     finally:
         ray.shutdown()
 
 
-def count_processes(per_round: int) -> int:
-    """The default number of actors: one for each core of the cluster, but at most one for each client in a round."""
-    return max(1, min(int(import_ray().cluster_resources().get("CPU", 0)), per_round))
+def count_processes(per_round: int, devices: Sequence[str] = ("cpu",)) -> int:
+    """The default number of actors: as many as fit the cluster, but at most one for each client in a round."""
+    gpus = 0 if devices[0] == "cpu" else _count_resource("GPU")
+    return count_default_processes(per_round, _count_resource("CPU"), gpus)
+
+
+def count_actors_per_gpu(actors: int, device: str) -> int:
+    """How many actors share each GPU of the cluster; 0 if they train on CPUs."""
+    return 0 if device == "cpu" else math.ceil(actors / _count_resource("GPU"))
+
+
+def _count_resource(name: str) -> int:
+    return int(import_ray().cluster_resources().get(name, 0))
+
+
+def _require_gpus(device: str) -> None:
+    if device != "cpu" and not _count_resource("GPU"):
+        raise ConfigError(
+            f"--ray: the device is {device}, but the cluster offers no GPU: start its nodes with `ray start "
+            "--num-gpus N`, or use --device cpu"
+        )
 
 
 def _split_address(address: object) -> tuple[str, int]:

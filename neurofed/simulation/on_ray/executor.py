@@ -65,7 +65,7 @@ class RayExecutor:
     Args:
         folder: of the run.
         parcels: the run's files. The executor closes them.
-        count: number of actors. Each takes a core.
+        count: number of actors. Each takes a core, and its part of a GPU if the parcels' setup asks for that.
         check: called several times a second; can raise an error to end the run.
         note: adds a note to the run.
         shows_progress: whether long rounds write lines to standard error.
@@ -91,7 +91,8 @@ class RayExecutor:
         self._objects: dict[object, Any] = {}
         self._calls: dict[Any, _Call] = {}
         self._free: deque[Any] = deque()
-        actor_class = ray.remote(num_cpus=1, max_restarts=_MAX_RESTARTS, enable_task_events=False)(define_actor())
+        needs = {"num_cpus": 1, "num_gpus": _compute_gpu_share(parcels.setup.actors_per_gpu)}
+        actor_class = ray.remote(**needs, max_restarts=_MAX_RESTARTS, enable_task_events=False)(define_actor())
         setup = pickle.dumps(parcels.setup)
         self._actors = [actor_class.remote(setup) for _ in range(count)]
         for actor in self._actors:
@@ -226,8 +227,13 @@ class RayExecutor:
         if busy:
             line = f"round {busy[0].round_number}: {done} of {total} tasks are done, with {len(busy)} more in progress"
         else:
-            line = "waiting for Ray to start a process: `ray status` shows whether a core is free"
+            line = "waiting for Ray to start a process: `ray status` shows whether a core or GPU is free"
         sys.stderr.write(f"{line}\n")
+
+
+def _compute_gpu_share(actors_per_gpu: int) -> float:
+    """Rounded down to Ray's four decimals, so that the shares of a GPU never add up to more than one."""
+    return 10_000 // actors_per_gpu / 10_000 if actors_per_gpu else 0.0
 
 
 def _summarize(error: Exception) -> str:

@@ -19,6 +19,7 @@ from neurofed.simulation.on_ray.client_state import StateChanges
 from neurofed.simulation.on_ray.parcels import ParcelLabel
 from neurofed.simulation.on_ray.user_code import PackedCode
 from neurofed.simulation.population import Client
+from workloads.training import device
 
 
 class NodeSetup(NamedTuple):
@@ -32,6 +33,7 @@ class NodeSetup(NamedTuple):
         code: a user's workload, and its folder.
         settings: the files that the workload's settings name, by setting.
         chips: the chips that are files, by the text that names them.
+        actors_per_gpu: how many actors share a GPU; 0 if they train on CPUs.
     """
 
     run_id: str
@@ -41,6 +43,7 @@ class NodeSetup(NamedTuple):
     code: tuple[PackedCode, ParcelLabel] | None
     settings: Mapping[str, ParcelLabel]
     chips: Mapping[str, ParcelLabel]
+    actors_per_gpu: int
 
 
 class NodeTask(NamedTuple):
@@ -91,6 +94,7 @@ def describe_machine() -> dict[str, str]:
             processor = found[1]
     return {
         "the processor": f"{processor} ({torch.backends.cpu.get_cpu_capability()})",
+        "the GPU": "none" if device.is_cpu() else torch.cuda.get_device_name(device.get_device()),
         "the kernels": str(build.level()) if build.find()[0] else "of torch",
         "torch": str(torch.__version__),
         "numpy": np.__version__,

@@ -34,6 +34,7 @@ from neurofed.v1 import fleet_pb2
 from workloads import registry, saved_code
 from workloads.base import Workload
 from workloads.data.private import disk_cache
+from workloads.training import device
 
 _CACHE_VARIABLES = (disk_cache.FOLDER_VARIABLE, frozen_store.CACHE_VARIABLE, saved_code.FOLDER_VARIABLE)
 """By default, these caches keep examples, features, models and code in the home folder."""
@@ -53,6 +54,8 @@ class NodeProcess:
         self._parcels = ParcelStore(scratch / "parcels")
         self._folder = Path(tempfile.mkdtemp(dir=scratch), setup.run_id)
         pool.prepare_process(runs_users_script=bool(setup.code and not setup.code[0].sha256))
+        if setup.actors_per_gpu:  # Ray shows an actor only its own GPU. The driver may use that one too
+            device.use("cuda", setup.actors_per_gpu + 1)
         self._host = ClientHost(self._folder)
         self._machine = describe_machine()
         self._workload: Workload[Any] | None = None

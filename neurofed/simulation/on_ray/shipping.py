@@ -30,12 +30,15 @@ class RunParcels:
         run: its options.
         clients: all of them.
         data: their local data.
+        actors_per_gpu: as in `NodeSetup`.
 
     Attributes:
         setup: names the parcels that all tasks need.
     """
 
-    def __init__(self, folder: Path, run: RunSpec, clients: Iterable[Client], data: LocalData | None) -> None:
+    def __init__(
+        self, folder: Path, run: RunSpec, clients: Iterable[Client], data: LocalData | None, actors_per_gpu: int
+    ) -> None:
         self._data = data
         self._parcels: dict[str, Parcel] = {}
         self._frozen_files: dict[str, ParcelLabel] = {}
@@ -51,6 +54,7 @@ class RunParcels:
             code and (code, self._add(Path(self._code_folder.name))),
             {name: self._add(path) for name, path in _find_setting_files(run).items()},
             {chip: self._add(Path(chip)) for chip in sorted(chips) if Path(chip).is_file()},
+            actors_per_gpu,
         )
 
     def label_frozen_files(self, configs: Iterable[Mapping[str, object]]) -> tuple[ParcelLabel, ...]:

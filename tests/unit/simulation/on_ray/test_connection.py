@@ -26,8 +26,8 @@ def test_a_missing_extra_is_named(tmp_path):
         neurofed.run(preset="tiny", ray="auto", out=tmp_path)
 
 
-def test_a_gpu_and_a_dashboard_are_refused(tmp_path):
-    with pytest.raises(ConfigError, match="only on CPUs, but the device is 'cuda:0'"), connect("auto", ["cuda:0"]):
+def test_a_list_of_devices_and_a_dashboard_are_refused(tmp_path):
+    with pytest.raises(ConfigError, match="one device, got cuda:0,cuda:1"), connect("auto", ["cuda:0", "cuda:1"]):
         pass
     with pytest.raises(ConfigError, match="Ray trains without a dashboard"):
         neurofed.run(preset="tiny", ray="auto", http=8000, out=tmp_path)
