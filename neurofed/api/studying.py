@@ -40,8 +40,8 @@ from workloads.torch_module.survey_progress import watch_survey
 if TYPE_CHECKING:
     from neurofed.report.data import JsonObject
 
-_MODEL: Final = "network"
-"""The name of the first argument among the lists. `model` is a setting of some workloads."""
+_MODEL: Final = "first argument"
+"""Its name among the lists. No option or setting can have it."""
 _TAKE_LISTS: Final = ("chip", "classes", "class_sizes", "files", "input_shape", "local", "lr_drops")
 """One value of these options and settings may be a list, so only a list of lists varies them."""
 _OBJECTS_FILE: Final = ".objects.pt"

@@ -111,7 +111,8 @@ def simulate(
     """
     from neurofed.system.log import configure
 
-    configure("WARNING")
+    if not only_checks:  # a study collects the standard error of its checks
+        configure("WARNING")
     device = find_devices(device)
     if resume:
         require_only_resume("out", "processes", "ray", "device", "as_json", "data", "baselines")

@@ -99,7 +99,7 @@ class _CommandRuns:
 
         options, sources = self._choose_options(order), self.sources
         if order.resumes:  # the run has its options
-            sources = dict.fromkeys(sources, ParameterSource.DEFAULT)
+            sources = {name: sources[name] if name in _OF_MACHINE else ParameterSource.DEFAULT for name in sources}
             ctx = self._find_command().make_context(self.command_name, ["--resume", order.run_id])
             with ctx:
                 defaults = _to_options({name: values[0] for name, values in _collect_lists(ctx, ctx.params).items()})

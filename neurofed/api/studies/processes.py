@@ -54,6 +54,7 @@ class Outcome(NamedTuple):
 
 
 Train: TypeAlias = Callable[[Order], Outcome]
+_STOP = "stop"
 _STOPPED = Outcome(StoppedError.exit_code, "the run was stopped")
 
 
@@ -79,7 +80,7 @@ class _Process:
                 stdin=subprocess.DEVNULL,
                 env={"OMP_NUM_THREADS": str(threads), "OPENBLAS_NUM_THREADS": "1", **os.environ},
                 pass_fds=(other_end.fileno(), lock),
-                start_new_session=True,  # Ctrl-C reaches it only through `interrupt`
+                start_new_session=True,  # Ctrl-C reaches it only as the message `_STOP`
             )
         self.send(sys.path)
         self.send(train)
@@ -96,11 +97,9 @@ class _Process:
             return None
         return outcome
 
-    def interrupt(self) -> None:
-        self._process.send_signal(signal.SIGINT)
-
     def close(self) -> None:
         self.connection.close()
+        self._process.kill()
         self._process.wait()
 
 
@@ -123,7 +122,7 @@ def train_in_processes(
     def stop() -> None:
         waiting.clear()
         for process in busy:
-            process.interrupt()
+            process.send(_STOP)
 
     try:
         free += (_Process(train, device, threads, lock) for device in devices)
@@ -159,13 +158,16 @@ def serve(descriptor: int) -> None:
     sys.path[:] = connection.recv()
     train: Train = connection.recv()
     orders: queue.SimpleQueue[Any] = queue.SimpleQueue()
-    threading.Thread(target=_listen, args=(connection, orders), daemon=True).start()
+    stopped = threading.Event()
+    threading.Thread(target=_listen, args=(connection, orders, stopped), daemon=True).start()
     while True:
         order, log = orders.get()
         _redirect_output(log)
         try:
             signal.signal(signal.SIGINT, signal.default_int_handler)
-            outcome = attempt(train, order)
+            outcome = _STOPPED if stopped.is_set() else attempt(train, order)
+        except KeyboardInterrupt:
+            outcome = _STOPPED
         except Exception as error:  # the user's code may raise anything
             traceback.print_exc()
             outcome = Outcome(RunFailedError.exit_code, f"{type(error).__name__}: {error} (see {log})")
@@ -175,10 +177,14 @@ def serve(descriptor: int) -> None:
         connection.send(outcome)
 
 
-def _listen(connection: Connection, orders: queue.SimpleQueue[Any]) -> None:
+def _listen(connection: Connection, orders: queue.SimpleQueue[Any], stopped: threading.Event) -> None:
     with suppress(EOFError, OSError):
         while True:
-            orders.put(connection.recv())
+            if (message := connection.recv()) == _STOP:
+                stopped.set()
+                os.kill(os.getpid(), signal.SIGINT)
+            else:
+                orders.put(message)
     os._exit(0)  # a run that is in progress has its checkpoints
 
 

@@ -109,7 +109,7 @@ def test_a_study_trains_only_what_is_new_and_refuses_what_has_changed(done, tmp_
         neurofed.study(create_net, TRAIN, TEST, **options | {"lr": 0.1})
     with pytest.raises(RunStateError, match="digest of the data"):
         neurofed.study(create_net, TRAIN, (1 - INPUTS[90:], LABELS[90:]), **options)
-    with pytest.raises(RunStateError, match="its network was create_net"):
+    with pytest.raises(RunStateError, match="its first argument was create_net"):
         neurofed.study(lambda: nn.Sequential(SpikingLinear(8, 4), Readout(4, 3)), TRAIN, TEST, **options)
 
 
