@@ -25,7 +25,7 @@ from neurofed.api.studies.combinations import Combination, list_combinations
 from neurofed.api.studies.conduct import Machine, conduct_study
 from neurofed.api.studies.processes import Order, Outcome, Train
 from neurofed.api.studies.results import compare_stored_runs, write_results
-from neurofed.api.training import RunRequest
+from neurofed.api.training import RunRequest, choose_echo
 from neurofed.local_fleet import find_devices, parse_devices
 from neurofed.options.settings import key_to_field, require
 from neurofed.options.spec import DEFAULT_WORKLOAD
@@ -123,7 +123,7 @@ def study(
     combinations = list_combinations(_collect_lists({_MODEL: model, **options}))
     runs = _CallRuns(combinations, clients, test, Path(out), _find_cluster(ray), progress)
     machine = Machine(processes, find_devices(parse_devices(str(device), several=True)), ray or "")
-    echo = functools.partial(print, flush=True) if progress else lambda _line: None
+    echo = choose_echo(progress)
     with watch_survey(echo):
         end = conduct_study(runs, Path(out), run_id, machine, echo, functools.partial(warnings.warn, stacklevel=3))
     if end.exit_code == errors.StoppedError.exit_code:

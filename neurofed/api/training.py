@@ -396,7 +396,7 @@ def _train_in_processes(local_run: LocalRun, http: str, devices: Sequence[str], 
             local_run.begin(client)
             completed = has_final_model(_follow(client, local_run, progress))
     if local_run.baselines and completed:
-        train_with_progress(local_run.folder, local_run.data, devices, _choose_echo(progress))
+        train_with_progress(local_run.folder, local_run.data, devices, choose_echo(progress))
 
 
 def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress, *, on_ray: bool) -> None:
@@ -421,17 +421,18 @@ def _train_here(local_run: LocalRun, devices: Sequence[str], progress: Progress,
         if progress is True and (advice := advise_best_round(snapshot, "with run.load_into(module, 'best')")):
             _print_line(advice)
     if local_run.baselines and completed:
-        simulate_baselines(local_run, devices, _choose_echo(progress))
+        simulate_baselines(local_run, devices, choose_echo(progress))
 
 
-def _choose_echo(progress: Progress) -> Callable[[str], None]:
+def choose_echo(progress: Progress) -> Callable[[str], None]:
+    """The function that gets the lines of progress."""
     return _print_line if progress is True else lambda _line: None
 
 
 def _show_survey(progress: Progress) -> contextlib.AbstractContextManager[None]:
     from workloads.torch_module.survey_progress import watch_survey
 
-    return watch_survey(_choose_echo(progress))
+    return watch_survey(choose_echo(progress))
 
 
 def _follow(client: AggregatorClient, local_run: LocalRun, progress: Progress) -> Snapshot:

@@ -243,7 +243,7 @@ def list_rows(data: JsonObject) -> list[JsonObject]:
 def format_csv(data: JsonObject) -> str:
     """The rows of `list_rows`. Unknown values are empty."""
     rows = list_rows(data)
-    lines = [list(rows[0]), *(list(map(_format_csv_cell, row.values())) for row in rows)]
+    lines: list[list[object]] = [list(rows[0]), *(list(map(_format_csv_cell, row.values())) for row in rows)]
     text = io.StringIO()
     csv.writer(text, lineterminator="\n").writerows(map(_keep_as_text, line) for line in lines)
     return text.getvalue()

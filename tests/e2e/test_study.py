@@ -112,6 +112,7 @@ def write_nmnist(folder):
 
 
 @pytest.mark.drill
+@pytest.mark.timeout(3600)
 def test_the_study_of_the_manual(tmp_path):
     need("snntorch", "interop")
     need_program("pdflatex")

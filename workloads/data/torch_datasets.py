@@ -105,7 +105,8 @@ class TorchDataset:
             return None
         data, positions = self._parts[part], [index - self._starts[part] for index in indices]
         while type(data) is torch.utils.data.Subset:
-            data, positions = data.dataset, [int(data.indices[position]) for position in positions]
+            positions = [int(data.indices[position]) for position in positions]
+            data = data.dataset
         columns = data.tensors if type(data) in (_Rows, torch.utils.data.TensorDataset) else ()
         if len(columns) != 2 or not all(map(_is_plain_array, columns)):
             return None

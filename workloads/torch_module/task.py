@@ -143,9 +143,8 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
     def datasets(self, own: OwnData | None) -> Splits[Pair]:
         classes = self.findings.listed_classes
         if self.settings.data != registry.OWN:
-            shared = self.workload.data.train, self.workload.data.test
-            train, test = (AllExamples(dataset, self.findings.find_class) for dataset in shared)
-            return Splits(train, test, classes)
+            shared, find_class = self.workload.data, self.findings.find_class
+            return Splits(AllExamples(shared.train, find_class), AllExamples(shared.test, find_class), classes)
         if not self.workload.load:
             return file_splits(own, classes, self._read_file)
         own = own or OwnData(Path(), ())  # the aggregator may have no folder

@@ -5,6 +5,7 @@ import pytest
 from click.testing import CliRunner
 
 from neurofed.cli import cli
+from neurofed.cli.lists import ListOf
 from neurofed.errors import ConfigError
 from neurofed.options import spec
 
@@ -15,13 +16,20 @@ CHECKED_BY_THE_COMMAND = {
     "--spike-rate": ["profile", "nmnist"],
     "--gradient-density": ["profile", "nmnist"],
 }
-CHECKED_ELSEWHERE = {"--rate-kbit": "neurofed.cluster.faults.limit_bandwidth"}
+CHECKED_ELSEWHERE = {
+    "--rate-kbit": "neurofed.cluster.faults.limit_bandwidth",
+    "--target": "neurofed.report.comparison.compare_runs",
+}
 HUGE = "9" * 25
+
+
+def get_single_type(parameter):
+    return parameter.type.single if isinstance(parameter.type, ListOf) else parameter.type
 
 
 def walk(command=cli, path=()):
     for parameter in command.params:
-        if isinstance(parameter.type, click.types.IntParamType | click.types.FloatParamType):
+        if isinstance(get_single_type(parameter), click.types.IntParamType | click.types.FloatParamType):
             yield " ".join((*path, parameter.opts[0])), parameter
     if isinstance(command, click.Group):
         context = click.Context(command)
@@ -30,10 +38,10 @@ def walk(command=cli, path=()):
 
 
 def is_limited(parameter):
-    if isinstance(parameter.type, click.IntRange | click.FloatRange):
+    if isinstance(single := get_single_type(parameter), click.IntRange | click.FloatRange):
         with pytest.raises(click.BadParameter):
             parameter.type.convert("nan", parameter, None)  # see neurofed.cli.numbers.FloatRange
-        return None not in (parameter.type.min, parameter.type.max)
+        return None not in (single.min, single.max)
     is_run_option = parameter.name in spec.OPTIONS and "Range: " in parameter.help
     return is_run_option or parameter.opts[0] in {*CHECKED_BY_THE_COMMAND, *CHECKED_ELSEWHERE}
 
