@@ -87,5 +87,5 @@ def test_run_trains_each_seed_and_prints_their_means(tmp_path):
     assert json.loads(again.stdout) == reports
     other = run("run", *options.split(), "--codec=int8", folder=tmp_path)
     assert "its codec was the default, not int8" in other.stderr
-    compared = run("compare", *map(str, (tmp_path / "runs").iterdir()), "--json", folder=tmp_path)
+    compared = run("compare", *map(str, tmp_path.glob("runs/study*")), "--json", folder=tmp_path)
     assert sorted(one["seed"] for one in json.loads(compared.stdout)["runs"]) == [1, 3]
