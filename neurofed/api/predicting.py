@@ -5,17 +5,21 @@ from __future__ import annotations
 import itertools
 import os
 from collections.abc import Collection, Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from neurofed.api.options import StrPath
 from neurofed.errors import ConfigError
+from workloads.progress import Progress, ignore_progress
 
 if TYPE_CHECKING:
     from neurofed.api.stored import Run
     from workloads.prediction import Prediction
     from workloads.prediction.model_file import TrainedModel
     from workloads.prediction.predictor import Predictor
+
+ENLARGED_FOLDER = "enlarged"
 
 
 def predict(
@@ -25,6 +29,7 @@ def predict(
     model: StrPath = "",
     out: StrPath = "runs",
     chip: str = "",
+    output: StrPath = ENLARGED_FOLDER,
 ) -> list[Prediction]:
     """Classify, caption or upscale files with a trained model.
 
@@ -36,6 +41,7 @@ def predict(
         model: a file of `neurofed export RUN --model FILE`, in place of a run.
         out: folder of the runs, for a name.
         chip: the chip whose time and energy are modelled. By default it is that of the run.
+        output: the folder for the videos that an upscaler writes. An enlarged image is returned as bytes.
 
     Returns:
         A prediction for each file, in order. One that cannot be read has no `label`, but an `error`. A long video has
@@ -52,8 +58,12 @@ def predict(
     given = enumerate(_list_inputs(files, predictor.example_axes))
     for are_paths, group in itertools.groupby(given, lambda pair: isinstance(pair[1], str | os.PathLike)):
         if are_paths:
-            paths = expand_paths((Path(one) for _, one in group), predictor.input_spec.endings)
-            predictions += predictor.predict_files(list(paths))
+            paths = expand_paths((Path(one) for _, one in group), list_endings(predictor))
+            for are_videos, some in itertools.groupby(paths, partial(is_enlarged_as_video, predictor)):
+                if are_videos:
+                    predictions += (write_video(predictor, file, Path(output), ignore_progress) for file in some)
+                else:
+                    predictions += predictor.predict_files(list(some))
         else:
             predictions += (predictor.predict_example(one, Path(f"inputs[{position}]")) for position, one in group)
     return predictions
@@ -89,6 +99,34 @@ def predict_timeline(
     given = [files] if isinstance(files, str | os.PathLike) else files
     paths = expand_paths(map(Path, given), predictor.input_spec.endings)
     return (window for file in paths for window in predictor.predict_timeline(file, window_s))
+
+
+def list_endings(predictor: Predictor) -> Collection[str]:
+    """The endings of the files that a model reads on this machine."""
+    from workloads.own_data import KINDS
+
+    endings = predictor.input_spec.endings
+    return {*endings, *KINDS["clips"]} if predictor.writes_videos else endings
+
+
+def is_enlarged_as_video(predictor: Predictor, file: Path) -> bool:
+    """Whether a file is for `write_video`."""
+    from workloads.readers.videos import is_video_file
+
+    return predictor.writes_videos and is_video_file(file)
+
+
+def write_video(predictor: Predictor, file: Path, folder: Path, progress: Progress) -> Prediction:
+    """Enlarge a video into a folder. It replaces no file."""
+    from workloads.readers.video_writer import ENDING
+
+    return predictor.write_video(file, find_free_path(folder, file.stem, ENDING), progress)
+
+
+def find_free_path(folder: Path, stem: str, ending: str) -> Path:
+    """A path that no file has yet. A number follows the stem if it is taken."""
+    names = (f"{stem}{f'-{n}' if n > 1 else ''}{ending}" for n in itertools.count(1))
+    return next(folder / name for name in names if not (folder / name).exists())
 
 
 def _list_inputs(given: Any, example_axes: int) -> Iterable[Any]:

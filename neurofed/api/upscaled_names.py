@@ -1,4 +1,4 @@
-"""Finds the images that `upscale` is given, and names their results.
+"""Finds the images and videos that `upscale` is given, and names their results.
 
 A repeated command skips results that exist, so an image must never get the name that another one's result had.
 """
@@ -14,13 +14,15 @@ from pathlib import Path
 
 from workloads.data.private.folders import format_file_names, list_files_recursively
 from workloads.notices import warn_once
-from workloads.readers.images import ENDINGS
+from workloads.readers import images as image_readers
+from workloads.readers import video_writer, videos
 
+_ENDINGS = (*image_readers.ENDINGS, *videos.ENDINGS)
 _RESULT_SUFFIXES = ("-x2", "-x4")
 
 
 def pair_with_results(images: Iterable[Path], output: Path | None, scale: int, ending: str) -> list[tuple[Path, Path]]:
-    """Each image, also in folders, with the file for its result: `a.jpg` has `a-x4.png`.
+    """Each image, also in folders, with the file for its result: `a.jpg` has `a-x4.png`, and `a.mov` `a-x4.mp4`.
 
     If `a.png` is beside it, or is enlarged into the same folder, it has `a-jpg-x4.png`. If that is not unique either,
     a hash of its path is added.
@@ -29,10 +31,11 @@ def pair_with_results(images: Iterable[Path], output: Path | None, scale: int, e
         ConfigError: if a folder has no images.
     """
     folders = dict(_iter_images_with_folders(images, output))
+    endings = {source: video_writer.ENDING if videos.is_video_file(source) else ending for source in folders}
     stems_on_disk = {parent: _count_stems(parent) for parent in {source.parent for source in folders}}
-    levels = {source: int(stems_on_disk[source.parent][source.stem.casefold()] > 1) for source in folders}
+    levels = {source: int(stems_on_disk[source.parent][_identify_stem(source)] > 1) for source in folders}
     while True:
-        targets = {s: folders[s] / f"{_list_stems(s)[level]}-x{scale}{ending}" for s, level in levels.items()}
+        targets = {s: folders[s] / f"{_list_stems(s)[level]}-x{scale}{endings[s]}" for s, level in levels.items()}
         uses = Counter(map(_identify, targets.values()))
         shared = [source for source, target in targets.items() if uses[_identify(target)] > 1 and levels[source] < 2]
         if not shared:
@@ -52,19 +55,24 @@ def _iter_images_with_folders(images: Iterable[Path], output: Path | None) -> It
 
 
 def _list_originals(folder: Path) -> list[Path]:
-    files = list_files_recursively(folder, ENDINGS)
+    files = list_files_recursively(folder, _ENDINGS)
     if results := [file for file in files if file.stem.endswith(_RESULT_SUFFIXES)]:
         warn_once(
-            f"{folder}: left out {len(results)} of {len(files)} images, which are named like results: "
+            f"{folder}: left out {len(results)} of {len(files)} files, which are named like results: "
             f"{format_file_names(results)}. To enlarge such a file, give its name"
         )
     return [file for file in files if not file.stem.endswith(_RESULT_SUFFIXES)]
 
 
-def _count_stems(folder: Path) -> Counter[str]:
+def _count_stems(folder: Path) -> Counter[tuple[str, bool]]:
     with suppress(OSError):  # a file may be readable in a folder that cannot be listed
-        return Counter(file.stem.casefold() for file in folder.iterdir() if file.suffix.lower() in ENDINGS)
+        return Counter(_identify_stem(file) for file in folder.iterdir() if file.suffix.lower() in _ENDINGS)
     return Counter()
+
+
+def _identify_stem(file: Path) -> tuple[str, bool]:
+    """A photo and a video may have one stem, because their results have different endings."""
+    return file.stem.casefold(), file.suffix.lower() in videos.ENDINGS
 
 
 def _list_stems(source: Path) -> tuple[str, str, str]:

@@ -1,4 +1,4 @@
-"""`neurofed.upscale`: enlarge image files with a spiking network."""
+"""`neurofed.upscale`: enlarge images and videos with a spiking network."""
 
 from __future__ import annotations
 
@@ -14,9 +14,11 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.storage.folders import expand_home
 
 if TYPE_CHECKING:
+    from neuro_engine.chip import Chip
     from neurofed.api.options import StrPath
     from neurofed.api.stored import Run
     from workloads.data.image_origin import ImageOrigin
+    from workloads.prediction import VideoAnswer
     from workloads.progress import Progress
     from workloads.task import FileUpscaler
 
@@ -29,7 +31,7 @@ _DENOISE_MARKS = {None: "", True: "-denoised", False: "-with-noise"}
 
 @dataclass(frozen=True, slots=True)
 class UpscaledImage:
-    """What became of an image.
+    """What became of an image or a video.
 
     Attributes:
         source: the image's file.
@@ -37,18 +39,22 @@ class UpscaledImage:
         size: width and height of the result; None if nothing was written.
         error: why the image could not be enlarged. If there is neither a size nor an error, `target` existed already.
             It is then of this image and model, or the log says that it has no record of them.
+        video: for an enlarged video, its `frames`, the `computed_frames` that differ from the one before, and the
+            chip's modelled `chip_s` and `energy_j` for a mean frame.
     """
 
     source: Path
     target: Path
     size: tuple[int, int] | None = None
     error: ConfigError | DataError | None = None
+    video: VideoAnswer | None = None
 
 
 class ScaledModel(NamedTuple):
     """A model that enlarges files by `scale`. `student` is as in `FileUpscaler`.
 
     `digest` identifies its weights in the record of a result. It is empty if the model writes no record.
+    `enlarge_video` is as in `FileUpscaler`, and its costs are those of `chip`.
     """
 
     enlarge: Callable[..., tuple[int, int]]
@@ -56,11 +62,14 @@ class ScaledModel(NamedTuple):
     student: Any
     digest: str = ""
     denoise: bool | None = None
+    enlarge_video: Callable[..., VideoAnswer] | None = None
+    chip: Chip | None = None
 
 
 class _LoadedModel(NamedTuple):
     upscaler: FileUpscaler
     weights: Mapping[str, Any]
+    chip: Chip
     scale: int = 4
 
 
@@ -84,14 +93,16 @@ def upscale(
     overwrite: bool = False,
     denoise: bool | None = None,
 ) -> list[UpscaledImage]:
-    """Enlarge image files, as `neurofed upscale` does. Grey, alpha, colour profile, EXIF data and DPI are kept.
+    """Enlarge images and videos, as `neurofed upscale` does.
+
+    An image keeps its grey, alpha, colour profile, EXIF data and DPI. A video becomes an MP4 file with its sound.
 
     Args:
         images: a file, a folder, or several of them.
         output: the file for the result of one file, or a folder. By default each result is beside its image. A file
             that this names is replaced.
         scale: 2 or 4. By default it is 4, or that of `model`.
-        file_format: `png`, `jpeg`, `webp` or `tiff`. By default it is that of the file `output`, or `png`.
+        file_format: `png`, `jpeg`, `webp` or `tiff`, for images. By default it is that of the file `output`, or `png`.
         run: use the current model of this run, in place of the shipped one. `RUN@best` and `RUN@ROUND` choose another.
         model: use this network in place of the shipped one: an exported model file, the `student.safetensors` of a
             training, or a published network. `imdn` suits clean images. `realesrgan` suits noisy photos, and invents
@@ -129,7 +140,7 @@ def load_scaled_model(scale: int | None, run: str, name: str, out: Path, *, deno
         raise ConfigError(f"denoise: expected True, False or None, got {denoise!r}")
     if run and name:
         raise ConfigError("give either a run or a model, not both")
-    model, weights, own_scale = _load_from_run(run, out) if run else _load_from_file(name, scale or 4)
+    model, weights, chip, own_scale = _load_from_run(run, out) if run else _load_from_file(name, scale or 4)
     digest = model_digest(weights) if model.records_origin else ""
     if denoise and not model.handles_noise:
         raise ConfigError(f"denoise: the workload of {run or name} cannot remove noise: leave this option out")
@@ -140,6 +151,9 @@ def load_scaled_model(scale: int | None, run: str, name: str, out: Path, *, deno
     else:
         warn_once(f"{run or name} enlarges by 4, so its results are halved: this takes as long as a scale of 4")
         scaled = ScaledModel(model.enlarge_and_halve, 2, None, digest, denoise)
+    if model.enlarge_video:
+        for_videos = partial(model.enlarge_video, halve=scaled.scale != own_scale, denoise=denoise)
+        scaled = scaled._replace(enlarge_video=for_videos, chip=chip)
     return scaled._replace(enlarge=partial(scaled.enlarge, denoise=denoise)) if model.handles_noise else scaled
 
 
@@ -165,6 +179,7 @@ def upscale_one(
 ) -> UpscaledImage:
     """Enlarge a file. Raises `StorageError` if the result cannot be written."""
     from workloads.data.image_origin import ImageOrigin
+    from workloads.readers.videos import is_video_file
 
     try:
         origin = ImageOrigin.of_source(job.source, f"{model.digest}-x{model.scale}{_DENOISE_MARKS[model.denoise]}")
@@ -172,6 +187,9 @@ def upscale_one(
             return UpscaledImage(job.source, job.target)
         record = {"origin": origin} if model.digest else {}
         with show_progress(job.source) as progress:
+            if model.enlarge_video and is_video_file(job.source):
+                video = model.enlarge_video(job.source, job.target, model.chip, progress, **record)
+                return UpscaledImage(job.source, job.target, video.size, video=video)
             rows, columns = model.enlarge(job.source, job.target, progress, **record)
     except (ConfigError, DataError) as error:
         error.__context__ = None  # tracebacks would keep the pixels of all failed images
@@ -205,8 +223,10 @@ def _drop_denoise_mark(model: str) -> str:
 
 
 def _load_from_file(name: str, shipped_scale: int) -> _LoadedModel:
+    from neuro_engine.chip import Chip
+    from neurofed.options.spec import DEFAULT_CHIP
     from neurofed.storage import state_file
-    from workloads.super_resolution.common.inference import build_file_upscaler
+    from workloads.super_resolution.common.file_upscaler import build_file_upscaler
     from workloads.super_resolution.common.pretrained import FAST_NETWORKS
     from workloads.super_resolution.loading import prune_network, read_network
 
@@ -217,7 +237,7 @@ def _load_from_file(name: str, shipped_scale: int) -> _LoadedModel:
     network = prune_network(name, stored)
     enlarger = network.build_enlarger()
     weights = {key: tensor.numpy() for key, tensor in stored.state_dict().items()}
-    return _LoadedModel(build_file_upscaler(enlarger, network), weights, enlarger.scale)
+    return _LoadedModel(build_file_upscaler(network, enlarger), weights, Chip.load(DEFAULT_CHIP), enlarger.scale)
 
 
 def _load_from_model_file(path: Path) -> _LoadedModel:
@@ -228,7 +248,7 @@ def _load_from_model_file(path: Path) -> _LoadedModel:
     with trained.prepare_task() as task:
         if (load := as_task(task).upscaler()) is None:
             raise ConfigError(f"{path}: a model of {trained.workload!r} does not upscale images: choose another one")
-        return _LoadedModel(load(trained.weights), trained.weights)
+        return _LoadedModel(load(trained.weights), trained.weights, trained.load_chip())
 
 
 def _load_from_run(run_id: str, out: Path) -> _LoadedModel:
@@ -239,4 +259,4 @@ def _load_from_run(run_id: str, out: Path) -> _LoadedModel:
     with trained.prepare_task() as task:
         if (load := as_task(task).upscaler()) is None:
             raise ConfigError(f"--run: the workload {trained.workload!r} does not upscale images: choose another run")
-        return _LoadedModel(load(trained.weights), trained.weights)
+        return _LoadedModel(load(trained.weights), trained.weights, trained.load_chip())

@@ -11,6 +11,7 @@ import re
 import secrets
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import BinaryIO
 
 from neurofed.errors import StorageError
 from neurofed.storage.modes import SECRET, get_private_mode, make_private, to_folder_mode
@@ -37,10 +38,23 @@ def write_atomically(path: Path, data: bytes | Iterable[Buffer], mode: int | Non
         StorageError: if the file cannot be written; the old file is kept.
     """
     parts = [data] if isinstance(data, bytes) else data
+    with _open_draft(path, mode) as (_, file):
+        file.writelines(parts)
+
+
+@contextlib.contextmanager
+def replace_atomically(path: Path, mode: int | None = None) -> Iterator[Path]:
+    """Context manager: as `write_atomically`, for a library that writes to the temporary file by its name."""
+    with _open_draft(path, mode) as (temporary, _):
+        yield temporary
+
+
+@contextlib.contextmanager
+def _open_draft(path: Path, mode: int | None) -> Iterator[tuple[Path, BinaryIO]]:
     with convert_write_errors(path):
         if path.exists() and not path.is_file():
             with path.open("wb") as file:
-                file.writelines(parts)
+                yield path, file
             return
         path = path.resolve()
         mode = mode or get_private_mode()
@@ -51,7 +65,7 @@ def write_atomically(path: Path, data: bytes | Iterable[Buffer], mode: int | Non
         handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)  # `mkstemp` would ignore the umask
         try:
             with os.fdopen(handle, "wb") as file:
-                file.writelines(parts)
+                yield temporary, file
                 file.flush()
                 os.fsync(file.fileno())
             temporary.replace(path)

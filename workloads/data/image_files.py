@@ -125,7 +125,7 @@ def prepare_enlarging(
         DataError: if `source` is not an image.
     """
     if source.suffix.lower() in set(videos.ENDINGS).difference(images.ENDINGS):
-        raise ConfigError(f"{source} is a video, and only images can be enlarged: save its frames as images")
+        raise ConfigError(f"{source} is a video, and this method enlarges only images: save its frames as images")
     with open_image(source) as image:
         if target.exists() and target.samefile(source):
             raise ConfigError(f"{target} is the original image, which is not overwritten: choose another name")

@@ -182,7 +182,7 @@ def _copy_code(draft: Path, reader: GraphInput | TileInput) -> None:
 def _list_requirements(reader: GraphInput | TileInput) -> list[str]:
     requirements = ["numpy>=2", "onnxruntime>=1.20", "pillow>=11"]
     if isinstance(reader, TileInput):
-        requirements.append("scipy")
+        requirements += ["scipy", 'av>=18; python_version >= "3.11"']  # with an older one, it enlarges only images
     if isinstance(reader, VideoInput):
         requirements.append("av>=18")
         with contextlib.suppress(ConfigError):  # without it, training has not used it either

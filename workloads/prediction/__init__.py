@@ -14,6 +14,7 @@ from workloads.readers.answers import Prediction as Prediction
 if TYPE_CHECKING:
     import torch
 
+    from neuro_engine.chip import Chip
     from neuro_engine.network import SpikingNetwork
     from neurofed.scoring.evaluation import Comparison
     from workloads.prediction.scan import FileScan
@@ -178,6 +179,24 @@ class ClassifiesFiles(Protocol):
         """Describe how files become the input of the model."""
 
 
+class VideoAnswer(NamedTuple):
+    """A video that a model has written.
+
+    Attributes:
+        size: its width and height.
+        frames: the number of its frames.
+        computed_frames: those that differ from the one before. The others cost nothing.
+        chip_s: the chip's time for a frame, as the mean over all of them, modelled.
+        energy_j: the same for the energy of the chip and its DRAM.
+    """
+
+    size: tuple[int, int]
+    frames: int
+    computed_frames: int
+    chip_s: float
+    energy_j: float
+
+
 @dataclass(frozen=True, slots=True)
 class FileAnswer:
     """How a trained model makes a caption or an image of a file.
@@ -192,6 +211,8 @@ class FileAnswer:
         compare: takes the network and test files, and scores its answers beside a baseline, for `neurofed evaluate`.
         windows: how the model captions a part of a video. Without it, a long video has no timeline.
         complete: as in `FileInput`. The other functions then take the whole network.
+        write_video: takes the network, a video, the file for the result, the chip, and a function for the frames that
+            are done and their number. With it, `compare` gets videos too. A worker and the dashboard never call it.
     """
 
     endings: Collection[str]
@@ -202,6 +223,7 @@ class FileAnswer:
     compare: Callable[[Any, FileScan], Comparison] | None = None
     windows: WindowAnswer | None = None
     complete: Callable[[Any], SpikingNetwork] | None = None
+    write_video: Callable[[Any, Path, Path, Chip, Callable[[int, int], None]], VideoAnswer] | None = None
 
 
 @runtime_checkable

@@ -52,6 +52,8 @@ def evaluate_folder(
     if not isinstance(reading, FileInput) and reading.compare is None:
         raise ConfigError(f"a model of {model.workload!r} has no scores; give the `FileAnswer` of its task a `compare`")
     kinds = tuple(kind for kind, endings in KINDS.items() if not endings.isdisjoint(reading.endings))
+    if predictor.writes_videos:
+        kinds += ("clips",)
     usual = registry.find_layout(model.settings)
     listing = _read_listing(folder, Layout(kinds, isinstance(reading, FileInput), bool(usual and usual.captioned)))
     examples, unknown = listing.test_examples(), list[Example]()

@@ -118,14 +118,18 @@ class TrainedModel:
             ConfigError: if the model reads no files, or this machine lacks the code that trained it.
             CheckpointError: if the workload builds another network than it did for the run.
         """
+        emulated = self.load_chip(chip)
+        with self.prepare_task() as task:
+            return Predictor(task, self.reading(task), self.weights, emulated, read_clip_s(self.scores))
+
+    def load_chip(self, chip: str = "") -> Chip:
+        """The chip of `predictor`. Raises `UnknownChipError` if there is none of this name."""
         try:
-            emulated = Chip.load(chip or self.chip or spec.DEFAULT_CHIP)
+            return Chip.load(chip or self.chip or spec.DEFAULT_CHIP)
         except ChipError as error:
             if chip:
                 raise UnknownChipError(str(error)) from None
-            emulated = Chip.load(spec.DEFAULT_CHIP)  # the run had a file that is not on this machine
-        with self.prepare_task() as task:
-            return Predictor(task, self.reading(task), self.weights, emulated, read_clip_s(self.scores))
+            return Chip.load(spec.DEFAULT_CHIP)  # the run had a file that is not on this machine
 
     def read_output_names(self) -> tuple[str, ...]:
         """The classes, or the words of a captioning model. Empty for other models."""

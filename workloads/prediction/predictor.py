@@ -25,6 +25,7 @@ from workloads.prediction.counted_network import CountedNetwork
 from workloads.prediction.endings import ANY_ENDING, takes_ending
 from workloads.prediction.frame_picture import PICTURE_FORMAT, add_frame, announce_frame
 from workloads.prediction.timeline import check_window
+from workloads.progress import Progress
 from workloads.readers.answers import STILL_UNKNOWN_SCORE
 from workloads.readers.motion.stretches import ASSUMED_ACTION_S
 from workloads.readers.timeline import LONG_CLIPS, Timeline, find_shown_range, is_long
@@ -118,6 +119,25 @@ class Predictor:
         if self.input_spec.windows or draw or window_s not in (None, math.inf):
             return (self.predict_timeline(file, window_s, draw=draw) for file in files)
         return ([prediction] for prediction in self.predict_files(files))
+
+    @property
+    def writes_videos(self) -> bool:
+        """Whether the model has `write_video`."""
+        return isinstance(self.input_spec, FileAnswer) and self.input_spec.write_video is not None
+
+    def write_video(self, file: Path, target: Path, progress: Progress) -> Prediction:
+        """Enlarge a video. If it cannot be read, the prediction has the reason.
+
+        Raises:
+            StorageError: if `target` cannot be written.
+        """
+        assert isinstance(self.input_spec, FileAnswer)
+        assert self.input_spec.write_video
+        try:
+            video = self.input_spec.write_video(self.network, file, target, self.chip, progress)
+        except (ConfigError, DataError) as error:
+            return Prediction(file, (), describe_read_error(file, error))
+        return Prediction(file, (), chip_s=video.chip_s, energy_j=video.energy_j, enlarged_video=target)
 
     @property
     def example_axes(self) -> int:

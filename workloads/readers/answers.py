@@ -37,6 +37,7 @@ class Prediction:
         start_s: start of the window, in seconds from the first frame. None if the answer is for the whole file.
         end_s: its end, where the next window starts.
         video_s: length of the video that has this window.
+        enlarged_video: the file that an upscaler has written for a video. Time and energy are those of a mean frame.
     """
 
     file: Path
@@ -51,6 +52,7 @@ class Prediction:
     start_s: float | None = None
     end_s: float | None = None
     video_s: float | None = None
+    enlarged_video: Path | None = None
 
     @property
     def unknown(self) -> bool | None:
@@ -82,6 +84,8 @@ class Prediction:
         if self.error:
             return {"error": self.error}
         fields: dict[str, Any] = {"png": base64.b64encode(self.png).decode()} if self.png else {"caption": self.caption}
+        if self.enlarged_video:
+            fields = {"video": str(self.enlarged_video)}
         if self.scores:
             fields = {
                 "classes": [{"class": label, "confidence": confidence} for label, confidence in self.scores[:top]]

@@ -19,6 +19,8 @@ from scipy.special import chdtri  # type: ignore[import-untyped]
 from .images import Bytes, to_bytes
 
 _Floats = NDArray[np.float32]
+Spectrum = NDArray[np.float32]
+"""The variance (C, 64) of noise at each frequency, for one channel or three."""
 CLEARLY_NOISY = 10.0
 """In grey levels. Below this level, removing noise costs more texture than it gains."""
 _SIDE, _STRIDE = 8, 2
@@ -51,17 +53,24 @@ def prepare_input(image: Bytes, denoise: bool | None = None) -> Bytes:
     """
     if denoise is not None and not denoise:
         return image
-    blocks = _sample_blocks(_drop_equal_channels(image))
+    return remove_noise(image, judge_noise(_drop_equal_channels(image), denoise))
+
+
+def judge_noise(image: Bytes, denoise: bool | None) -> Spectrum | None:
+    """The noise to remove from an image (H, W, C). Unless `denoise` is True, only clear noise counts."""
+    blocks = _sample_blocks(image)
     spectrum = _estimate_spectrum(blocks)
     if denoise:
-        return _shrink_image(image, spectrum)
+        return spectrum
     level = _estimate_level(blocks, spectrum)
-    return _shrink_image(image, _limit_spectrum(spectrum, level)) if level > CLEARLY_NOISY else image
+    return _limit_spectrum(spectrum, level) if level > CLEARLY_NOISY else None
 
 
-def _shrink_image(image: Bytes, spectrum: _Floats) -> Bytes:
-    """Remove noise of this spectrum, tile by tile."""
-    channels = _drop_equal_channels(image)
+def remove_noise(image: Bytes, spectrum: Spectrum | None) -> Bytes:
+    """Remove noise of this spectrum, tile by tile. That of one channel needs a grey image. None returns `image`."""
+    if spectrum is None:
+        return image
+    channels = np.atleast_3d(image)[..., : len(spectrum)]
     limits = _THRESHOLD**2 * spectrum
     height, width = channels.shape[:2]
     padding = [(_MARGIN, _MARGIN + side % _STRIDE) for side in (height, width)]

@@ -41,17 +41,31 @@ def enlarge_pixels(
     return result
 
 
-def _enlarge_channels(low: Bytes, factor: int, enlarge: EnlargePass, number: int = 0, passes: int = 1) -> Pillow.Image:
-    """Grey (H, W) or RGB. The network would tint a grey photo, also one that is stored as RGB."""
-    rgb = low[..., None].repeat(3, axis=2) if low.ndim == 2 else low
-    is_grey = np.array_equal(rgb[..., 0], rgb[..., 1]) and np.array_equal(rgb[..., 0], rgb[..., 2])
-    result = Pillow.new("L" if low.ndim == 2 else "RGB", (factor * low.shape[1], factor * low.shape[0]))
-    for top, left, pixels in enlarge(rgb, number, passes):
-        # An exported graph clips each colour, so the mean of a grey image must come after that
-        levels = to_bytes(pixels.clip(0, 255).mean(axis=2) if is_grey else pixels)
-        result.paste(Pillow.fromarray(levels), (left, top))
-        del pixels, levels
+def enlarge_frame(low: Bytes, factor: int, iter_parts: Callable[[Bytes], Iterable[Tile]]) -> Bytes:
+    """Enlarge an RGB frame of a video to the pixels that it would get as an image without noise."""
+    result = np.empty((factor * low.shape[0], factor * low.shape[1], 3), np.uint8)
+    for top, left, levels in _iter_levels(low, iter_parts(low)):
+        result[top : top + levels.shape[0], left : left + levels.shape[1]] = np.atleast_3d(levels)
     return result
+
+
+def _enlarge_channels(low: Bytes, factor: int, enlarge: EnlargePass, number: int = 0, passes: int = 1) -> Pillow.Image:
+    """Grey (H, W) or RGB."""
+    rgb = low[..., None].repeat(3, axis=2) if low.ndim == 2 else low
+    result = Pillow.new("L" if low.ndim == 2 else "RGB", (factor * low.shape[1], factor * low.shape[0]))
+    for top, left, levels in _iter_levels(rgb, enlarge(rgb, number, passes)):
+        result.paste(Pillow.fromarray(levels), (left, top))
+        del levels
+    return result
+
+
+def _iter_levels(rgb: Bytes, tiles: Iterable[Tile]) -> Iterator[Tile]:
+    """An image's tiles in 8 bits. Those of a grey one have no colours, because the network would tint them."""
+    is_grey = np.array_equal(rgb[..., 0], rgb[..., 1]) and np.array_equal(rgb[..., 0], rgb[..., 2])
+    for top, left, pixels in tiles:
+        # An exported graph clips each colour, so the mean of a grey image must come after that
+        yield top, left, to_bytes(pixels.clip(0, 255).mean(axis=2) if is_grey else pixels)
+        del pixels
 
 
 def iter_tiles(

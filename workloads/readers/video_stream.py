@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import re
 from collections.abc import Iterator
+from fractions import Fraction
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -70,6 +71,11 @@ class VideoStream:
         """Frames per second, for files without time stamps."""
         return float(self._stream.guessed_rate or 25)
 
+    @property
+    def time_base(self) -> Fraction:
+        """The seconds of one unit of a time stamp."""
+        return Fraction(self._stream.time_base)
+
     def to_seconds(self, stamps: NDArray[np.int64]) -> NDArray[np.float64]:
         """Convert time stamps."""
         base = self._stream.time_base
@@ -118,6 +124,27 @@ class VideoStream:
     def decode_all(self) -> Iterator[Any]:
         """All frames. Damaged ones are left out."""
         return self._decode_packets(self._demux_from_start())
+
+    def decode_timed(self) -> Iterator[tuple[Any, int, int]]:
+        """All frames, each with a rising time stamp on a player's clock, and with its own duration.
+
+        A frame follows the one before at once if it has no stamp, or if the clock starts again there.
+        """
+        usual = max(1, round(1 / (self.frame_rate * self.time_base)))
+        origin, earliest, following = round(self._clock_start_s / self.time_base), 0, 0
+        for frame in self.decode_all():
+            stamp = frame.dts if self._has_decoding_order else frame.pts
+            if stamp is not None and stamp - origin < earliest:
+                origin = stamp - following
+            stamp = following if stamp is None else stamp - origin
+            duration = frame.duration if frame.duration > 0 else usual
+            earliest, following = stamp + 1, stamp + duration
+            yield frame, stamp, duration
+
+    def count_frames(self, first: Any) -> int:
+        """The number of frames, from the packets or the header. The log says if the video is cut off."""
+        index = self.read_index(first.pts)
+        return round(self.read_length_s() * self.frame_rate) if index is None else len(index.frames)
 
     def _decode_packets(self, packets: Iterator[Any]) -> Iterator[Any]:
         damage, has_frames = None, False

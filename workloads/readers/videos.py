@@ -282,7 +282,7 @@ class FrameScaler:
         self._size, self._format = size, "rgb24" if colour else "gray"
         self._reformatter = av.video.reformatter.VideoReformatter()  # one for all frames: its tables take longest
         # `frame.side_data` would make a reference cycle, which keeps the whole frame in memory.
-        self._swap, self._steps = _read_orientation(av.sidedata.sidedata.SideDataContainer(first))
+        self._swap, self._steps = read_orientation(av.sidedata.sidedata.SideDataContainer(first))
         width, height = first.width * pixel_aspect, first.height
         if fit == "crop":
             self._scaled = round(size * max(1, width / height)), round(size * max(1, height / width))
@@ -339,6 +339,11 @@ def is_video(path: Path) -> bool:
     return path.suffix.lower() in ENDINGS or find_source(path) != path
 
 
+def is_video_file(path: Path) -> bool:
+    """Whether a path has the ending of a video, and is no folder."""
+    return path.suffix.lower() in ENDINGS and not path.is_dir()
+
+
 def find_video(folder: Path, name: str) -> Path | None:
     """Find a clip by its file name, with or without ending. The file may have another ending, also in capitals."""
     stem = Path(name).stem if Path(name).suffix.lower() in ENDINGS else name
@@ -371,7 +376,7 @@ def _select_evenly(times_s: NDArray[np.float64], count: int) -> NDArray[np.int64
     return indices
 
 
-def _read_orientation(side_data: Any) -> tuple[bool, tuple[int, int]]:
+def read_orientation(side_data: Any) -> tuple[bool, tuple[int, int]]:
     """How a frame becomes upright: whether rows and columns are swapped, and then the direction of each."""
     matrix = side_data.get("DISPLAYMATRIX")  # iteration gives keys or values, depending on the version of PyAV
     if matrix is None:

@@ -34,8 +34,8 @@ class Settings(FamilySettings):
 
     family_list: ClassVar[str] = "workloads.super_resolution.families:FAMILIES"
     enlarges_images: ClassVar[bool] = True
-    takes: ClassVar[Layout] = Layout(("images",), by_class=False)
-    """Workers may bring photos, in any folders, or pairs of small and large images."""
+    takes: ClassVar[Layout] = Layout(("images", "clips"), by_class=False)
+    """Workers may bring photos and clips, in any folders, or pairs of small and large images."""
 
     family: Literal["unet", "photos", "fast", "pretrained", "perceptual"] = "unet"
     """The kind of network. The preset names it, and settings such as `backbone` switch to another one."""
@@ -51,7 +51,7 @@ class Settings(FamilySettings):
     patches: Count = 64
     """Number of training patches that are cut from each image."""
     own_patches: Count = 8
-    """Number of patches that each epoch cuts from each of a worker's own photos. Every epoch cuts others."""
+    """Number of patches that each epoch cuts from each of a worker's own photos, and from four frames of each clip."""
     size: Annotated[int, Range(16)] = 64
     """Rows and columns of a patch, in pixels of the original. Rounded down to a multiple of 8."""
     augment: bool = True

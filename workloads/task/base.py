@@ -53,6 +53,8 @@ class FileUpscaler(NamedTuple):
     """Whether both functions take the keyword `origin`, a `workloads.data.image_origin.ImageOrigin` for the result."""
     handles_noise: bool = False
     """Whether they take the keyword `denoise`, as `neurofed.upscale` does."""
+    enlarge_video: Callable[..., Any] | None = None
+    """`workloads.super_resolution.common.video.upscale_video` with its network and enlarger; None for only images."""
 
 
 def adapt_upscale(upscale: Callable[[Mapping[str, Any], Path, Path], tuple[int, int]]) -> Upscaler:

@@ -8,12 +8,15 @@ import os
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
 from neurofed import units
+from neurofed.api import predicting
+from neurofed.api.predicting import ENLARGED_FOLDER, expand_paths, find_free_path, list_files
 from neurofed.cli import numbers
 from neurofed.cli.ignored import TLS_OPTIONS, warn_of_options
 from neurofed.cli.imports import pause_garbage_collection
@@ -25,11 +28,13 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
 from neurofed.system.commands import adapt_commands, explain_missing_file
+from neurofed.system.progress import show_share_done
 from neurofed.system.terminal import escape_line, exit_with_reader
 from workloads.readers.answers import DEFAULT_TOP, format_answer, format_line
 
 if TYPE_CHECKING:
     from workloads.prediction import Prediction
+    from workloads.prediction.predictor import Predictor
 
 _NAMED_FOLDERS = 2
 _MAX_PART_BYTES = 48
@@ -59,9 +64,9 @@ _MAX_PART_BYTES = 48
     "-o",
     "--output",
     type=click.Path(file_okay=False, path_type=Path),
-    default=Path("enlarged"),
+    default=Path(ENLARGED_FOLDER),
     show_default=True,
-    help="Folder for upscaled images.",
+    help="Folder for upscaled images and videos.",
 )
 @click.option(
     "--attention",
@@ -95,7 +100,7 @@ def predict(
 ) -> None:
     """Classify, caption or upscale files with a trained model.
 
-    Prints a line for each file: the best classes and their confidence, the caption, or the upscaled image. Of
+    Prints a line for each file: the best classes and their confidence, the caption, or the upscaled file. Of
     a folder, it takes all files that the model can read. With --json, each line is a JSON object.
 
     A long video gets a timeline: a line for each stretch with the same answer, or with --json for each window.
@@ -132,13 +137,11 @@ def predict(
     folder = Path(watch) if watch else None
     if folder and not folder.is_dir():
         raise ConfigError(f"--watch: there is no folder {folder}")
-    from neurofed.api.predicting import list_files
-
     known = read_file_versions(list_files(folder)) if folder else {}  # files may arrive while the model is loaded
     source = (
         _make_remote_source(worker, security, top, model, has_folders=bool(folder) or any(map(os.path.isdir, files)))
         if worker
-        else _make_local_source(run_id, model, out, chip, window_s, bool(attention))
+        else _make_local_source(run_id, model, out, chip, window_s, bool(attention), output)
     )
     printer = PredictionPrinter(top, attention or output, as_json=as_json)
     _predict_files(map(Path, files), folder, known, source, printer)
@@ -152,7 +155,6 @@ def _predict_files(
     printer: PredictionPrinter,
 ) -> None:
     """Print the predictions of the files, and then of those in `watch` that are not `known`."""
-    from neurofed.api.predicting import expand_paths
     from workloads.prediction.endings import takes_ending
 
     paths = list(expand_paths(files, source.endings))
@@ -187,7 +189,7 @@ def _warn_of_unused_options(prediction: Prediction) -> None:
     """Only an answer shows what kind of model a worker has."""
     if not prediction.scores:
         warn_of_options("top", reason="on a model without classes")
-    if not prediction.png:
+    if not (prediction.png or prediction.enlarged_video):
         warn_of_options("output", reason="on a model that writes no images: --json prints answers for a file")
 
 
@@ -218,22 +220,30 @@ class _PredictionSource(NamedTuple):
 
 
 def _make_local_source(
-    run_id: str, model: str, out: Path, chip: str, window_s: float | None, attention: bool
+    run_id: str, model: str, out: Path, chip: str, window_s: float | None, attention: bool, output: Path
 ) -> _PredictionSource:
-    from neurofed.api.predicting import open_predictor
-
     with pause_garbage_collection():
-        predictor = open_predictor(run_id, model, out, chip)
+        predictor = predicting.open_predictor(run_id, model, out, chip)
     predictor.check_options(window_s, attention=attention)
     follower = RunFollower(predictor, run_id, out) if run_id else None
 
     def predict_files(files: list[Path]) -> Iterator[tuple[Iterable[Prediction], str]]:
         newest = follower.predictor if follower else predictor
-        return ((one, newest.chip.name) for one in newest.predict_timelines(files, window_s, draw=attention))
+        for are_videos, some in itertools.groupby(files, partial(predicting.is_enlarged_as_video, newest)):
+            if are_videos:
+                answers: Iterable[Iterable[Prediction]] = ([_write_video(newest, file, output)] for file in some)
+            else:
+                answers = newest.predict_timelines(list(some), window_s, draw=attention)
+            yield from ((one, newest.chip.name) for one in answers)
 
     return _PredictionSource(
-        predictor.input_spec.endings, predict_files, follower.reload_before_each if follower else iter
+        predicting.list_endings(predictor), predict_files, follower.reload_before_each if follower else iter
     )
+
+
+def _write_video(predictor: Predictor, file: Path, folder: Path) -> Prediction:
+    with show_share_done(file.name) as progress:
+        return predicting.write_video(predictor, file, folder, progress)
 
 
 def _make_remote_source(
@@ -274,6 +284,7 @@ class PredictionPrinter:
         self._top, self._folder, self._as_json = top, folder, as_json
         self.failed, self._count, self._chip, self._time_s, self._energy_j = 0, 0, "", 0.0, 0.0
         self._written: set[Path] = set()
+        self._unit = "a prediction"
 
     def show(self, predictions: Iterable[Prediction], chip: str) -> None:
         """Print the predictions of one file. The reason why it cannot be read goes to standard error."""
@@ -286,7 +297,7 @@ class PredictionPrinter:
 
         if self._energy_j and not self._as_json:
             cost = f"{units.duration(self._time_s / self._count)} and {units.energy(self._energy_j / self._count)}"
-            click.echo(f"a prediction takes {cost} in a batch of one on the chip {self._chip} (modelled)", err=True)
+            click.echo(f"{self._unit} takes {cost} in a batch of one on the chip {self._chip} (modelled)", err=True)
             if remark := describe_adders(self._chip):
                 click.echo(remark, err=True)
 
@@ -304,6 +315,9 @@ class PredictionPrinter:
             self._count, self._chip = self._count + 1, chip
             self._time_s += prediction.chip_s
             self._energy_j += prediction.energy_j
+        if prediction.enlarged_video:
+            self._written.add(prediction.enlarged_video.resolve())
+            self._unit = "an image or a frame"
         return prediction, str(self._save(prediction)) if prediction.png else ""
 
     def _print_json(self, prediction: Prediction, picture: str) -> None:
@@ -315,7 +329,8 @@ class PredictionPrinter:
 
     def _print_text(self, prediction: Prediction, picture: str) -> None:
         best = format_answer(prediction, self._top) if prediction.scores else ""
-        line = format_line(prediction, explain_missing_file(prediction.error) or best or picture or prediction.caption)
+        answer = best or picture or str(prediction.enlarged_video or prediction.caption)
+        line = format_line(prediction, explain_missing_file(prediction.error) or answer)
         line += f" ({picture})" if best and picture else ""
         click.echo(escape_line(line), err=bool(prediction.error))
         if prediction.warning:
@@ -323,9 +338,7 @@ class PredictionPrinter:
 
     def _save(self, prediction: Prediction) -> Path:
         """Save an image under a name that is still free."""
-        stem = _name_picture(prediction)
-        names = (f"{stem}{f'-{n}' if n > 1 else ''}.png" for n in itertools.count(1))
-        path = next(self._folder / name for name in names if not (self._folder / name).exists())
+        path = find_free_path(self._folder, _name_picture(prediction), ".png")
         write_atomically(path, prediction.png)
         self._written.add(path.resolve())
         return path

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from neurofed import units
 from neurofed.api.upscaling import (
     FORMATS,
     SCALES,
@@ -29,6 +30,7 @@ from neurofed.transport import heap
 from neurofed.version import __version__
 
 if TYPE_CHECKING:
+    from workloads.prediction import VideoAnswer
     from workloads.progress import Progress
 
 _FILE_TYPE = click.Path(dir_okay=False, path_type=Path)
@@ -37,7 +39,7 @@ _TILE_BYTES = 32 << 20
 
 
 @click.command()
-@click.argument("images", nargs=-1, metavar="[IMAGE_OR_FOLDER]...", type=click.Path(exists=True, path_type=Path))
+@click.argument("images", nargs=-1, metavar="[FILE_OR_FOLDER]...", type=click.Path(exists=True, path_type=Path))
 @click.option(
     "--scale",
     type=click.Choice([str(scale) for scale in SCALES]),
@@ -48,7 +50,7 @@ _TILE_BYTES = 32 << 20
     "--format",
     "file_format",
     type=click.Choice(list(FORMATS)),
-    help="Format of the results. Default: that of the file of -o, or png.",
+    help="Format of the images. Default: that of the file of -o, or png. A video is always MP4.",
 )
 @click.option(
     "--run",
@@ -80,7 +82,7 @@ _TILE_BYTES = 32 << 20
     "-o",
     "--output",
     type=click.Path(path_type=Path),
-    help="File for the result, or folder for several. Default: NAME-x4.png beside each image.",
+    help="File for the result, or folder for several. Default: NAME-x4.png or NAME-x4.mp4 beside each original.",
 )
 @click.option("--overwrite", is_flag=True, help="Replace earlier results of another image or model.")
 @click.option(
@@ -98,13 +100,14 @@ def upscale(
     overwrite: bool,
     onnx: Path | None,
 ) -> None:
-    """Upscale images to 2 or 4 times their width and height.
+    """Upscale images and videos to 2 or 4 times their width and height.
 
-    Uses a spiking network that comes with NeuroFed, unless you name another. Keeps grey, alpha, colour profile, EXIF
-    data and DPI. A result of the same image and model is skipped. A file that -o names is replaced.
+    Uses a spiking network that comes with NeuroFed, unless you name another. An image keeps its grey, alpha, colour
+    profile, EXIF data and DPI, and a video its times and its sound. A result of the same file and model is skipped. A
+    file that -o names is replaced.
     """
     if not images and not onnx:
-        raise click.UsageError("no input: give an image or a folder")
+        raise click.UsageError("no input: give an image, a video or a folder")
     if run_id and model_name:
         raise click.UsageError("--run and --model cannot be used together: remove one")
     if not run_id:
@@ -117,7 +120,7 @@ def upscale(
     if onnx:
         _export(model, onnx, run_id, model_name, out)
     heap.retain_freed_memory(_TILE_BYTES, 2 * _TILE_BYTES)
-    _print_results((upscale_one(model, job, _show_progress, overwrite=overwrite) for job in jobs), len(jobs))
+    _print_results((upscale_one(model, job, _show_progress, overwrite=overwrite) for job in jobs), len(jobs), model)
 
 
 def _export(model: ScaledModel, path: Path, run_id: str, model_name: str, out: Path) -> None:
@@ -166,12 +169,14 @@ def _show_progress(image: Path) -> AbstractContextManager[Progress]:
     return show_share_done(image.name)
 
 
-def _print_results(images: Iterable[UpscaledImage], count: int) -> None:
+def _print_results(images: Iterable[UpscaledImage], count: int, model: ScaledModel) -> None:
     """Print a line for each of `count` images, and raise an error at the end if one has failed."""
     failed = 0
     for image in images:
         if image.size:
             click.echo(f"{image.target}: {image.size[0]}x{image.size[1]}")
+            if image.video and model.chip:
+                click.echo(_describe_video(image.video, model.chip.name), err=True)
         elif image.error is None:
             click.echo(f"{image.target}: exists already, left as it is; -o chooses another name", err=True)
         elif count == 1:
@@ -180,4 +185,10 @@ def _print_results(images: Iterable[UpscaledImage], count: int) -> None:
             failed += 1
             click.echo(f"left out {image.error}", err=True)
     if failed:
-        raise DataError(f"{failed} of {count} images could not be enlarged")
+        raise DataError(f"{failed} of {count} files could not be enlarged")
+
+
+def _describe_video(video: VideoAnswer, chip: str) -> str:
+    frames = f"{video.frames} frames, of which {video.frames - video.computed_frames} had not changed"
+    cost = f"{units.duration(video.chip_s)} and {units.energy(video.energy_j)}"
+    return f"{frames}; a frame takes {cost} on the chip {chip} (modelled)"

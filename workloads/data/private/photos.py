@@ -6,6 +6,7 @@ keep `REDUCED_SIDE` rows and columns. This also saves time and memory.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -40,18 +41,14 @@ class PhotoReader:
             DataError: if the file is not an image, or too small.
         """
         photo = self._decode(path)
-        if min(photo.shape[:2]) < self.min_side:
-            size = f"{photo.shape[0]}x{photo.shape[1]}"
+        if min(photo.shape[-3:-1]) < self.min_side:
+            size = "{}x{}".format(*photo.shape[-3:-1])
             raise DataError(f"{path}: expected at least {self.min_side}x{self.min_side} pixels, got {size}")
         return photo
 
     def _decode(self, path: Path) -> Bytes:
         with open_strips(path, at_least=REDUCED_SIDE, kept_bytes=2) as image:
-            halvings = max(0, (min(image.width, image.height) // REDUCED_SIDE).bit_length() - 1)
-            strips = image.strips
-            for _ in range(halvings):
-                strips = map(_halve, strips)
-            return np.concatenate(list(strips))
+            return reduce_strips(image.strips, min(image.width, image.height))
 
 
 class WholePhotoReader(PhotoReader):
@@ -59,6 +56,13 @@ class WholePhotoReader(PhotoReader):
 
     def _decode(self, path: Path) -> Bytes:
         return read_image(path)
+
+
+def reduce_strips(strips: Iterable[Bytes], short_side: int) -> Bytes:
+    """The photo that has these strips of rows. It is halved as long as it keeps `REDUCED_SIDE`."""
+    for _ in range((short_side // REDUCED_SIDE).bit_length() - 1):
+        strips = map(_halve, strips)
+    return np.concatenate(list(strips))
 
 
 def _halve(photo: Bytes) -> Bytes:

@@ -12,7 +12,7 @@ from workloads.readers.exported.classifying import Answer, classify_file, to_pre
 from workloads.readers.exported.files import list_inputs, locate_result
 from workloads.readers.exported.graph import Graph
 from workloads.readers.exported.inputs import TileInput, VideoInput
-from workloads.readers.exported.upscaling import enlarge_file
+from workloads.readers.exported.upscaling import write_enlarged
 from workloads.readers.host import ConfigError, DataError
 
 HERE = Path(__file__).parent
@@ -20,17 +20,18 @@ _ERRORS = (ConfigError, DataError, OSError)
 
 
 def predict(graph: Graph, file: Path, window_s: float | None = None) -> list[Answer]:
-    """The answers for a file. An upscaler writes NAME-x4.png beside it, and replaces no file."""
+    """The answers for a file. An upscaler writes NAME-x4.png or NAME-x4.mp4 beside it, and replaces no file."""
     if not isinstance(graph.reader, TileInput):
         return list(classify_file(graph, file, window_s))
-    image, target = enlarge_file(graph, file), locate_result(graph, file)
-    target.touch(0o600 | file.stat().st_mode & 0o666, exist_ok=False)  # as private as the image
-    try:
-        image.save(target)
-    except BaseException:
-        target.unlink()
-        raise
+    target = locate_result(graph, file)
+    write_enlarged(graph, file, target, show_progress)
     return [{"result": str(target)}]
+
+
+def show_progress(done: int, total: int) -> None:
+    """On a terminal, count the frames of a video in one line."""
+    if sys.stderr.isatty():
+        print(f"frame {done} of {total}", end="\r" if done < total else "\n", file=sys.stderr)
 
 
 def print_text(file: Path, answers: Iterable[Answer]) -> None:

@@ -16,15 +16,15 @@ from typing import Any, ClassVar, TypeVar
 import numpy.typing as npt
 import torch
 
+from neuro_engine.chip import Chip
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.pure_loss import PureLoss
 from neurofed import metrics
 from neurofed.errors import ConfigError
 from neurofed.scoring.evaluation import Comparison
 from neurofed.scoring.scores import Evaluation
-from workloads.data.private.photos import PhotoReader
 from workloads.own_data import KINDS, OwnData
-from workloads.prediction import FileAnswer
+from workloads.prediction import FileAnswer, VideoAnswer
 from workloads.prediction.capture import capture_file
 from workloads.prediction.restoration import Restoration, compare_with_bicubic
 from workloads.prediction.scan import FileScan
@@ -33,14 +33,13 @@ from workloads.readers.denoising import prepare_input
 from workloads.readers.images import to_bytes
 from workloads.samples import Sample
 from workloads.settings import data_folder, require
-from workloads.super_resolution.common.inference import (
-    Enlarger,
-    build_file_upscaler,
-    upscale_file,
-)
+from workloads.super_resolution.common.file_upscaler import build_file_upscaler
+from workloads.super_resolution.common.inference import Enlarger, upscale_file
 from workloads.super_resolution.common.losses import ReportingLoss
 from workloads.super_resolution.common.muon import Muon
 from workloads.super_resolution.common.plots import plot_comparison
+from workloads.super_resolution.common.video import upscale_video
+from workloads.super_resolution.photos.clips import PictureReader, choose_scored_picture
 from workloads.super_resolution.photos.datasets import EvaluationPair, PatchSource, PrivatePatches, SharedPatches
 from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK
@@ -171,7 +170,7 @@ class UpscalingTask(BaseTask[Settings, M]):
 
     def _load_upscaler(self, arrays: Mapping[str, npt.NDArray[Any]]) -> FileUpscaler:
         model = self.load_model(arrays)
-        return build_file_upscaler(self.enlarger(model), model if self._suits_onnx() else None)
+        return build_file_upscaler(model, self.enlarger(model), suits_onnx=self._suits_onnx())
 
     def _suits_onnx(self) -> bool:
         """Whether an ONNX graph can compute all that `enlarger` does."""
@@ -195,8 +194,11 @@ class UpscalingTask(BaseTask[Settings, M]):
         def enlarge(model: M, source: Path) -> bytes:
             return capture_file(lambda target: upscale_file(self.enlarger(model), source, target), ".png")
 
+        def write_video(model: M, source: Path, target: Path, chip: Chip, progress: Progress) -> VideoAnswer:
+            return upscale_video(model, self.enlarger(model), source, target, chip, progress)
+
         standalone = replace(self.settings, data="own", folder="", teacher="", student="")
-        return FileAnswer(KINDS["images"], enlarge, standalone, compare=self._compare)
+        return FileAnswer(KINDS["images"], enlarge, standalone, compare=self._compare, write_video=write_video)
 
     def _compare(self, model: M, scan: FileScan) -> Comparison:
         """Score whole images, as the literature does. They are enlarged as in a prediction."""
@@ -219,7 +221,7 @@ class UpscalingTask(BaseTask[Settings, M]):
         if partners:
             inputs = "The small image of each pair is enlarged."
         else:
-            inputs = "Each image is reduced bicubically to a quarter and enlarged again."
+            inputs = "Each image, or one frame of a video, is reduced bicubically to a quarter and enlarged again."
         method = (
             f"{inputs} {_METHODS[self.main_score]} The dashboard's images show a detail of the input, "
             f"bicubic, the {reference} model, this model, and the original."
@@ -267,6 +269,6 @@ def _hash_pair(pair: EvaluationPair) -> bytes:
 def _read_whole_pair(path: Path, partner: Path | None) -> EvaluationPair:
     if partner:
         return EvaluationPair(path.name, *fit_pair(PAIR_READER(path), PAIR_READER(partner)))
-    photo = PhotoReader(MIN_TEST_SIDE)(path)
+    photo = choose_scored_picture(PictureReader(MIN_TEST_SIDE)(path))
     original = photo[: photo.shape[0] // BLOCK * BLOCK, : photo.shape[1] // BLOCK * BLOCK]
     return EvaluationPair(path.name, original, downsample_bicubic(original))

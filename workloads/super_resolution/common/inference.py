@@ -28,7 +28,6 @@ from workloads.super_resolution.photos.images import Image
 from workloads.super_resolution.photos.latent import BLOCK, CHANNELS, extract_detail, local_contrast, to_image
 from workloads.super_resolution.photos.resize import resize
 from workloads.super_resolution.photos.upsampling import Upsampler, upsample_bicubic, upsample_to_latent
-from workloads.task import FileUpscaler
 
 Enlarge = Callable[[Tensor, Tensor], Tensor]
 """A function from the noise of x_T and from y, both (1, 48, h, w) with even h and w, to the result in the latent."""
@@ -188,20 +187,3 @@ def _iter_pass(enlarger: Enlarger | Upsampler, low: Image, number: int, passes: 
         return iter([(0, 0, enlarger(low))])
     report = enlarger.progress
     return replace(enlarger, progress=lambda done, total: report(number * total + done, passes * total)).iter_tiles(low)
-
-
-def build_file_upscaler(enlarger: Enlarger, student: Any) -> FileUpscaler:
-    """What `neurofed upscale` needs of a model. `student` is as in `FileUpscaler`."""
-
-    def enlarge(
-        source: Path,
-        target: Path,
-        progress: Progress,
-        halve: bool = False,
-        origin: ImageOrigin | None = None,
-        denoise: bool | None = None,
-    ) -> tuple[int, int]:
-        return upscale_file(replace(enlarger, progress=progress, halve=halve), source, target, origin, denoise)
-
-    halving = partial(enlarge, halve=True) if enlarger.scale == BLOCK else None
-    return FileUpscaler(enlarge, student, halving, records_origin=True, handles_noise=True)

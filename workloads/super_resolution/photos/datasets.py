@@ -14,11 +14,11 @@ from neurofed.errors import DataError
 from workloads.data.dataset import Indices
 from workloads.data.private.examples import shuffle_held_out
 from workloads.data.private.pair_scenes import show_one_scene
-from workloads.data.private.photos import PhotoReader
 from workloads.notices import warn_once
 from workloads.own_data import Example, OwnData
 from workloads.settings import data_folder, require
 from workloads.super_resolution.photos import images
+from workloads.super_resolution.photos.clips import PictureReader, choose_scored_picture, count_pictures
 from workloads.super_resolution.photos.degradation import MILD, REAL_ESRGAN, degrade_mildly, draw_worker_pipeline
 from workloads.super_resolution.photos.images import Image, Split
 from workloads.super_resolution.photos.latent import BLOCK
@@ -190,9 +190,9 @@ class SharedPatches(PatchSource):
         return ImagePair(originals, np.stack([self._degrade(patch, rng, partition) for patch in originals]))
 
 
-def create_photo_reader(settings: Settings) -> PhotoReader:
-    """Reads a worker's own photos. Each must be large enough for a patch, and for a test."""
-    return PhotoReader(max(_find_min_side(settings), MIN_TEST_SIDE))
+def create_photo_reader(settings: Settings) -> PictureReader:
+    """Reads a worker's own photos and clips. Each must be large enough for a patch, and for a test."""
+    return PictureReader(max(_find_min_side(settings), MIN_TEST_SIDE))
 
 
 def _find_min_side(settings: Settings) -> int:
@@ -206,7 +206,7 @@ def _round_patch_side(settings: Settings) -> int:
 
 
 class PrivatePatches(PatchSource):
-    """Patches of a worker's own photos or pairs. They are cut when they are needed."""
+    """Patches of a worker's own photos, pairs or clips. They are cut when they are needed."""
 
     def __init__(self, settings: Settings, seed: int, own: OwnData) -> None:
         super().__init__(settings, seed)
@@ -215,7 +215,8 @@ class PrivatePatches(PatchSource):
 
     def partition_sizes(self, partitions: int) -> list[int]:
         """Each partition has all photos."""
-        return [len(self._own.train) * self._settings.own_patches] * partitions
+        pictures = sum(count_pictures(example.path) for example in self._own.train)
+        return [pictures * self._settings.own_patches] * partitions
 
     def iter_patches(self, context: RoundContext, epoch: int) -> Iterator[ImagePair]:
         for pairs, _ in self.iter_seeded_patches(context, epoch):
@@ -223,12 +224,12 @@ class PrivatePatches(PatchSource):
 
     @cached_property
     def test(self) -> tuple[EvaluationPair, ...]:
-        """Photos that are held out, at most `test_images` of them."""
+        """Photos that are held out, at most `test_images` of them. A clip gives one, because its frames are alike."""
         photos = islice(self._iter_photos(shuffle_held_out(self._own)), self._settings.test_images)
         pairs = []
         for index, (example, photo, low) in enumerate(photos):
             if low is None:
-                pairs.append(self._make_test_pair(index, example.unit, photo))
+                pairs.append(self._make_test_pair(index, example.unit, choose_scored_picture(photo)))
                 continue
             rows, columns = (min(side, self._settings.test_size // BLOCK) for side in low.shape[:2])
             middle = ImagePair(photo, low).crop((len(low) - rows) // 2, (low.shape[1] - columns) // 2, rows, columns)
@@ -246,8 +247,8 @@ class PrivatePatches(PatchSource):
 
     def _cut_patches(self, rng: np.random.Generator) -> Iterator[tuple[Image, Image | None]]:
         order = [self._own.train[index] for index in rng.permutation(len(self._own.train))]
-        for _, photo, low in self._iter_photos(order):
-            for _ in range(self._settings.own_patches):
+        for _, content, low in self._iter_photos(order):
+            for photo in list(content.reshape(-1, *content.shape[-3:])) * self._settings.own_patches:
                 if low is not None:
                     yield cut_pair_patch(ImagePair(photo, low), self._patch_side, rng, augment=self._settings.augment)
                 elif self._settings.augment:
@@ -258,7 +259,7 @@ class PrivatePatches(PatchSource):
             raise DataError(f"no training image in {self._own.folder} can be used: `neurofed data check` says why")
 
     def _iter_photos(self, examples: Sequence[Example]) -> Iterator[tuple[Example, Image, Image | None]]:
-        """Each readable photo, with the small image if it is of a pair."""
+        """Each readable photo, with the small image if it is of a pair. A clip gives a stack of frames."""
         for example in examples:
             if not example.partner:
                 for _, photo in self._own.read([example], self._reader):

@@ -15,7 +15,6 @@ from support.checkpoints import needs_safe_torch
 from support.common import need
 from support.imdn_source import SourceImdn, write_tiny_imdn
 
-import neurofed
 from neuro_engine.chip import Chip
 from neuro_engine.core_group import CoreGroup
 from neuro_engine.kernels.integer_check import choose_instructions
@@ -228,12 +227,6 @@ def test_a_fast_network_with_a_wrong_shape_is_refused(tmp_path):
     save_fast_network(tmp_path / "student.safetensors", network, {})
     with pytest.raises(DataError, match="not a fast network"):
         load_network(str(tmp_path / "student.safetensors"))
-
-
-def test_a_video_is_refused_as_one(tmp_path):
-    (tmp_path / "holiday.MP4").write_bytes(bytes(100))
-    (result,) = neurofed.upscale(tmp_path / "holiday.MP4")
-    assert "is a video, and only images can be enlarged" in str(result.error)
 
 
 @pytest.mark.slow
