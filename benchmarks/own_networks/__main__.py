@@ -1,6 +1,6 @@
 """Times a round of `federate` with its defaults for users' own networks, against a hand-written FedAvg loop.
 
-The loop also runs with `torch.compile`, except with --quick. Set TORCHINDUCTOR_CACHE_DIR to keep what it compiles.
+The loop also runs with `torch.compile`, except with --quick or --no-compile. TORCHINDUCTOR_CACHE_DIR keeps its code.
 All times are CPU times on one thread. One network is also trained on MNIST, which needs NEUROFED_DATA.
 """
 
@@ -50,13 +50,16 @@ def _list_targets(rows: Sequence[Row]) -> list[Row]:
 
 def main() -> None:
     """Run the benchmark."""
-    options = make_parser(__doc__).parse_args()
+    parser = make_parser(__doc__)
+    parser.add_argument("--no-compile", action="store_true", help="leave out the compiled loop, which takes longest")
+    options = parser.parse_args()
+    form = {"quick": options.quick, "compiles": not (options.quick or options.no_compile)}
     sys.path.append(str(PEERS))
     torch.set_num_threads(1)
     ledger, seeds = Ledger.open(options.keep), () if options.quick else _SEEDS
     for name in _QUICK_NETWORKS if options.quick else NETWORKS:
-        ledger.once({"part": "speed", "variant": name}, partial(time_federate, name, quick=options.quick), alone=True)
-    ledger.once({"part": "workers", "variant": ON_WORKERS}, partial(time_workers, quick=options.quick), alone=True)
+        ledger.once({"part": "speed", "variant": name}, partial(time_federate, name, **form), alone=True)
+    ledger.once({"part": "workers", "variant": ON_WORKERS}, partial(time_workers, **form), alone=True)
     for seed in seeds:
         ledger.once({"part": "accuracy", "variant": "by_hand", "seed": seed}, partial(compare_accuracy, seed))
     rows = ledger.everything()

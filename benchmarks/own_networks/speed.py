@@ -54,9 +54,9 @@ def start_loops(name: str, *, compiles: bool) -> dict[str, HandLoop]:
     return loops
 
 
-def time_federate(name: str, *, quick: bool) -> Row:
+def time_federate(name: str, *, quick: bool, compiles: bool) -> Row:
     """The mean of all rounds of `federate` but the first, so that those count which also describe a step."""
-    loops, rounds_s = start_loops(name, compiles=not quick), list[float]()
+    loops, rounds_s = start_loops(name, compiles=compiles), list[float]()
     arguments, began_s = draw_federation(name), time.process_time()
 
     def take_turn(_numbers: Any) -> None:
@@ -75,9 +75,9 @@ def time_federate(name: str, *, quick: bool) -> Row:
     return {"converted": converted, "start_s": rounds_s[0] - round_s, **_compare(round_s, loops)}
 
 
-def time_workers(*, quick: bool) -> Row:
+def time_workers(*, quick: bool, compiles: bool) -> Row:
     """A round with an aggregator and two workers as processes, which are idle or absent while the loops run."""
-    loops = start_loops(ON_WORKERS, compiles=not quick)
+    loops = start_loops(ON_WORKERS, compiles=compiles)
     rounds, used_s = (3 if quick else 10) * _SETTLING_ROUNDS, list[float]()
     for loop in [*loops.values()] * 2:
         loop.run_round()
