@@ -12,10 +12,11 @@ from neurofed.report.data import JsonObject
 
 GROUP_FIGURES: Final = (
     *("value", "bytes", "bytes_up", "bytes_down", "energy_j", "initial", "last"),
-    *("target_round", "link_j", "prediction_j", "prediction_chip_j", "prediction_spike_rate", "spike_rate"),
+    *("target_round", "link_j", "total_j", "prediction_j", "prediction_chip_j", "prediction_spike_rate", "spike_rate"),
 )
 """`value` is the kept model's score of the comparison's headline. `initial` is that of round 0, and `last` that of the
-last round. `bytes` are those of both directions. `energy_j` is that of the chips, and `spike_rate` that of training."""
+last round. `bytes` are those of both directions. `energy_j` is that of the chips, and `total_j` adds that of the links.
+`spike_rate` is that of training."""
 DATA_FACTS = WORKER_EXAMPLES, TEST_EXAMPLES, DATA_IDENTITY = "worker_examples", "test_examples", "data_identity"
 """Runs that differ in one of these have other data."""
 _MAX_FIGURE: Final = 1e30
@@ -87,7 +88,12 @@ def _average_curves(runs: Sequence[JsonObject]) -> list[JsonObject]:
 def read_figure(run: JsonObject, name: str) -> float | None:
     """One of `GROUP_FIGURES` of a compared run."""
     final = run["final"]
-    return _limit({**final, **run, "bytes": final["bytes_up"] + final["bytes_down"]}[name])
+    energies_j = final["energy_j"], final["link_j"]
+    sums = {
+        "bytes": final["bytes_up"] + final["bytes_down"],
+        "total_j": None if None in energies_j else sum(energies_j),
+    }
+    return _limit({**final, **run, **sums}[name])
 
 
 def _limit(figure: float | None) -> float | None:

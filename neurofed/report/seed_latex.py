@@ -48,7 +48,7 @@ def format_latex(data: JsonObject) -> str:
             r"% Needs \usepackage{booktabs}",
             r"\begin{table*}",
             r"\centering\footnotesize\setlength{\tabcolsep}{3pt}",
-            rf"\caption{{{_escape(_write_caption(data))}}}",
+            rf"\caption{{{_escape(_write_caption(data))}}}\smallskip",
             rf"\begin{{tabular}}{{{'l' * len(settings[0])}{'r' * len(columns)}}}",
             r"\toprule",
             " & ".join(head) + r" \\",

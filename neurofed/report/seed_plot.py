@@ -32,6 +32,7 @@ _CAPTION: Final = (
 )
 _NO_SCORE: Final = "These runs have no score in common."
 _COSTS: Final[dict[str, tuple[str, Callable[[float | None], str]]]] = {
+    "total_j": ("energy of the chips and links (modelled)", units.energy),
     "energy_j": ("energy of the chips (modelled)", units.energy),
     "bytes": ("traffic of the run (measured)", units.data),
 }
@@ -62,10 +63,12 @@ def draw_study(data: JsonObject) -> StudyFigure:
     headline = data["headline"]
     title, show = _name_axis(headline), tables.get_metric_formatter(headline)
     on_axis, ceiling = tables.get_axis_formatter(headline), tables.get_axis_ceiling(headline)
+    means = [group["mean"] for group in data["groups"]]
+    knows_links = all(mean["total_j"] is not None for mean in means if mean["energy_j"] is not None)
     charts = [
         scatter_chart(spreads, (cost_title, title), show_cost, on_axis, ceiling)
         for cost, (cost_title, show_cost) in _COSTS.items()
-        if (spreads := _list_spreads(data, cost))
+        if cost != ("energy_j" if knows_links else "total_j") and (spreads := _list_spreads(data, cost))
     ]
     legend = [
         (one_line(f"{index + 1}: {name}. {_describe_group(group, show)}", 1000), name_colour(index))

@@ -21,8 +21,8 @@ from neurofed.report.seed_groups import DATA_FACTS, GROUP_FIGURES
 from neurofed.scoring.best import DECIBEL_SCORES, get_score_title
 
 GROUP_CAPTION: Final = "Mean ± sample standard deviation of the runs that differ only in their seed."
-_CONSEQUENCES: Final = ("parameters", "model_bytes", "chips", "min_partition_size", *DATA_FACTS)
-"""Groups differ in these because of other settings, which then name them well enough."""
+_CONSEQUENCES: Final = ("parameters", "model_bytes", "chips", "min_partition_size", "version", "commit", *DATA_FACTS)
+"""Groups differ in these because of other settings, which then name them well enough, or a remark tells of them."""
 _PIN: Final = re.compile(r"@sha256:[0-9a-f]+")
 """The digest that a run adds to the name of its backbone."""
 _FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r")
@@ -201,13 +201,15 @@ def format_text(data: JsonObject) -> str:
 
 
 def list_group_remarks(data: JsonObject) -> list[str]:
-    """What a reader of the tables must know: other data, missed targets, and runs that have kept round 0."""
+    """What a reader of the tables must know: other data or versions, missed targets, and a kept round 0."""
     discarding = {run["name"] for run in data["runs"] if run["rounds"] and not run["kept_round"]}
     missing = {run["name"] for run in data["runs"] if data["target"] and run["target_round"] is None}
     remarks = []
     if facts := [name for name in DATA_FACTS if name in data["different"]]:
         values = "; ".join(f"{name}: {_list_distinct(data['different'][name])}" for name in facts)
         remarks.append(f"The runs have different data ({values}). Runs on other data are not averaged.")
+    if versions := data["different"].get("version") or data["different"].get("commit"):
+        remarks.append(f"The runs are of different versions of NeuroFed: {_list_distinct(versions)}.")
     for name, group in zip(name_groups(data), data["groups"], strict=True):
         if count := len(missing.intersection(group["runs"])):
             remarks.append(f"With {name}, {count} of {len(group['runs'])} runs did not reach the target.")

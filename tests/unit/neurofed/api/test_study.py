@@ -54,6 +54,8 @@ def test_the_table_has_the_costs_in_which_rules_differ(done):
     reports = [run.report for run in done.runs[:2]]
     assert fedavg["accuracy_std"] == statistics.stdev(report["final"]["accuracy"] for report in reports)
     assert scaffold["link_j_mean"] > 1.2 * fedavg["link_j_mean"]
+    assert fedavg["total_j_mean"] == pytest.approx(fedavg["energy_j_mean"] + fedavg["link_j_mean"])
+    assert "energy of the chips and links" in (done.folder / "costs.svg").read_text()
     assert fedavg["prediction_j_mean"] == statistics.mean(one["operation_energy"]["energy_j"] for one in reports)
     assert f"{100 * fedavg['prediction_spike_rate_mean']:.1f} ± " in str(done)
 
