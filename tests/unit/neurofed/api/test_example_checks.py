@@ -270,8 +270,9 @@ def test_a_long_pass_over_the_examples_shows_progress(tmp_path, monkeypatch, cap
     monkeypatch.setattr("workloads.torch_module.survey_progress._LINE_INTERVAL_S", interval_s)
     inputs = X[:30].copy()
     inputs[7] = np.nan
+    examples = list(zip(inputs, Y[:30], strict=True))  # arrays are checked at once
     with pytest.raises(ConfigError, match="NaN"):
-        neurofed.federate(create_net, [(inputs, Y[:30])], (X[30:], Y[30:]), out=tmp_path, progress=progress)
+        neurofed.federate(create_net, [examples], (X[30:], Y[30:]), out=tmp_path, progress=progress)
     assert ("checking the examples: 20 of 30\n" in capsys.readouterr().out) == is_shown
 
 

@@ -40,7 +40,7 @@ def test_arguments_are_the_options_of_the_command_with_its_defaults() -> None:
     of_simulator = {"per_round", "client_dropout", "deadline_s", "population", "ray"}
     assert options.keys() - {"run_file", "listen", "as_json"} == arguments - {"options", "progress"} - of_simulator
     asked = {field.name: options[field.name] for field in RunSpec.DESCRIPTOR.fields if field.name in options}
-    (asked["seed"],) = asked["seed"]  # the command takes a list of seeds
+    asked = {name: x[0] if isinstance(x, tuple) and x else x for name, x in asked.items()}  # the command takes lists
     assert neurofed.run_spec() == to_spec(asked)
 
 
