@@ -121,4 +121,5 @@ def test_a_run_file_takes_every_option_of_run(tmp_path):
 )
 def test_a_preset_that_only_one_workload_has_chooses_it(arguments, chosen):
     with run.make_context("run", arguments.split()) as context:
-        assert choose_workload_of_preset(context.params) == chosen
+        options = {name: context.params[name][0] for name in ("workload", "preset")}  # the command takes lists
+        assert choose_workload_of_preset(options) == chosen
