@@ -17,4 +17,4 @@ def count_conditions(node):
 if __name__ == "__main__":
     texts = [Path(name).read_text() for name in sys.argv[1:]]
     conditions = sum(count_conditions(node) for text in texts for node in ast.walk(ast.parse(text)))
-    print(f"{conditions} conditions in {sum(len(text.splitlines()) for text in texts)} lines")
+    print(f"{conditions} conditions in {sum(len(text.splitlines()) for text in texts)} lines")  # noqa: T201

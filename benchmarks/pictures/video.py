@@ -123,7 +123,8 @@ def compare_with_images(small: Path, originals: Sequence[Image]) -> float:
         seen.append(enlarge_frame(low, 4, enlarger.iter_tiles))
         return seen[-1]
 
-    enlarge_video(small, target := small.with_name("seen.mp4"), partial(nullcontext, target), 4, enlarge)
+    target = small.with_name("seen.mp4")
+    enlarge_video(small, target, lambda: nullcontext(target), 4, enlarge)
     lows = read_clip(small)
     changes = [0, *(not np.array_equal(*pair) for pair in pairwise(lows))]
     as_video = [seen[number] for number in np.cumsum(changes)]

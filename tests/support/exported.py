@@ -13,7 +13,7 @@ from packaging.requirements import Requirement
 def run_alone(folder: Path, *arguments: object) -> subprocess.CompletedProcess[str]:
     """Run its `predict.py` in a Python that has only the packages of its `requirements.txt`, and theirs."""
     with tempfile.TemporaryDirectory() as site:
-        _link_packages((folder / "requirements.txt").read_text().split(), Path(site))
+        _link_packages((folder / "requirements.txt").read_text().splitlines(), Path(site))
         command = [sys.executable, "-S", "-B", str(folder / "predict.py"), "--threads=1", *map(str, arguments)]
         environment = {"PYTHONPATH": site, "OMP_NUM_THREADS": "1"}
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)

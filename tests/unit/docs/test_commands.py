@@ -27,7 +27,8 @@ def _commands() -> Iterator[str]:
 @pytest.mark.parametrize("line", sorted(set(_commands())))
 def test_every_command_in_the_docs_is_understood(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    (tmp_path / "IMAGE").touch()
+    for placeholder in ("IMAGE", "VIDEO"):
+        (tmp_path / placeholder).touch()
     parse_command(line)
 
 

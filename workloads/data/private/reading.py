@@ -72,8 +72,9 @@ def read_manifest(
     Raises:
         ConfigError: if the layout is ambiguous, or labels cannot be used.
     """
-    files, tables, left_out = sort_files(tree, ("images",) if as_frames else kinds, options, by_class=by_class)
     pairing = None if by_class else look_for_pairs(folder, tree, kinds, options)
+    used_kinds = ("images",) if as_frames or pairing else kinds
+    files, tables, left_out = sort_files(tree, used_kinds, options, by_class=by_class)
     if pairing:
         files = sorted(pairing.partners)
         left_out.update(pairing.left_out)
@@ -101,8 +102,8 @@ def read_manifest(
 
 
 def look_for_pairs(folder: Path, tree: FolderTree, kinds: tuple[str, ...], options: ReadingOptions) -> Pairing | None:
-    """The pairs of a small and a large image. Other kinds of data have none, and neither has another stated layout."""
-    if kinds != ("images",) or options.layout not in ("", PAIRS):
+    """The pairs of a small and a large image. Only the kinds of an upscaler have any, and no other stated layout."""
+    if set(kinds) - {"clips"} != {"images"} or options.layout not in ("", PAIRS):
         return None
     return find_pairs(folder, [path for path in tree.files if get_ending(path) in KINDS["images"]])
 

@@ -52,7 +52,7 @@ def test_a_folder_is_enlarged_in_spite_of_a_broken_file():
     Path("in/broken.png").write_text("no picture")
     done = upscale("in", "-o", "large")
     assert done.stdout.splitlines() == ["large/May/a-jpg-x4.png: 56x36", "large/May/a-png-x4.png: 56x36"]
-    assert str(done.exception) == "1 of 3 images could not be enlarged"
+    assert str(done.exception) == "1 of 3 files could not be enlarged"
 
 
 @pytest.mark.slow

@@ -14,16 +14,18 @@ from click.testing import CliRunner
 from PIL import Image
 from support.cameras import iter_attempts
 from support.common import need
-from support.folders import write_parts, write_video
+from support.folders import write_image_pair, write_parts, write_video
 from support.numbered_videos import read_numbers, write_numbered
 
 import neurofed
 from neurofed.cli import cli
 from neurofed.errors import ConfigError, DataError, StorageError
+from workloads.data.private.listing import read_folder
 from workloads.readers import enlarging_video
 from workloads.readers.whole_frames import iter_spread_frames
 from workloads.super_resolution.photos.clips import PictureReader
 from workloads.super_resolution.photos.images import generate_leaves
+from workloads.super_resolution.settings import Settings
 
 av = need("av", "video")
 pytestmark = pytest.mark.slow
@@ -279,3 +281,12 @@ def test_the_classifiers_clips_train_an_upscaler_that_enlarges_them_everywhere(t
     subprocess.run([sys.executable, tmp_path / "up-onnx/predict.py", clips[0].parent], check=True)
     exported = clips[0].with_name(f"{clips[0].stem}-x4.mp4")
     assert np.abs(show(exported, 8) - show(wanted.target, 8)).mean() < 0.5
+
+
+def test_a_clip_beside_pairs_is_named_as_left_out(tmp_path):
+    for name in "ab":
+        write_image_pair(tmp_path / name, "left", np.random.default_rng(ord(name)))
+    write_clip(tmp_path / "c.mkv", pan(2))
+    listing = read_folder(tmp_path, Settings.takes)
+    assert [example.partner for example in listing.examples] == ["a_LR.png", "b_LR.png"]
+    assert list(listing.left_out) == ["c.mkv"]
