@@ -27,8 +27,9 @@ RELEASES: Final = {
     "0.7": "5526de31",
     "0.8": "78dfdcee",
     "0.9": "27386827",
+    "0.10": "63065e5c",
 }
-NEXT_RELEASE: Final = "0.10"
+NEXT_RELEASE: Final = "0.11"
 
 
 def list_result_files() -> list[Path]:

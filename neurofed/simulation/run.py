@@ -238,7 +238,7 @@ def train(
 
 def most_processes(per_round: int, devices: Sequence[str] = ("cpu",)) -> int:
     """The default number of processes: as many as fit this machine, but at most one for each client in a round."""
-    return count_default_processes(per_round, count_cores(), len(set(devices) - {"cpu"}))
+    return count_default_processes(per_round, count_cores(), 0 if set(devices) == {"cpu"} else len(devices))
 
 
 def _count_sharers(processes: int, devices: Sequence[str], *, on_ray: bool) -> int:

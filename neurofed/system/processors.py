@@ -7,7 +7,6 @@ import os
 
 _MAX_DEFAULT_THREADS = 8
 """A layer's work is rarely cut into more parts."""
-_PROCESSES_PER_GPU = 1
 
 
 def count_cores() -> int:
@@ -26,6 +25,5 @@ def choose_threads(*, workers: int = 1, has_camera: bool = False) -> int:
 
 
 def count_default_processes(per_round: int, cores: int, gpus: int) -> int:
-    """The processes of a simulation: one for each core, as far as the GPUs and the clients of a round can use them."""
-    fitting = min(cores, gpus * _PROCESSES_PER_GPU) if gpus else cores
-    return max(1, min(fitting, per_round))
+    """The processes of a simulation: one for each GPU or else core, but at most one for each client in a round."""
+    return max(1, min(gpus or cores, per_round))

@@ -153,6 +153,29 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             spread=("low", "high"),
         ),
     ),
+    "pictures.video": (
+        Table(
+            "PSNR of the frames after encoding, and its gains, dB",
+            "measured",
+            ("variant",),
+            {
+                "psnr_db": "PSNR",
+                "over_lanczos_db": "over Lanczos",
+                "least_over_lanczos_db": "worst clip",
+                "over_images_db": "over single frames, before encoding",
+                "over_round_0_db": "over round 0",
+            },
+            show=format_hundredths,
+        ),
+        Table("LPIPS", "measured", ("variant",), {"lpips": "ours", "lanczos_lpips": "Lanczos"}, show="{:.3f}".format),
+        Table(
+            "Frames a second",
+            "measured",
+            ("variant",),
+            {"fps": "ours", "loop_fps": "PyAV and ONNX Runtime", "speedup": "our speed"},
+        ),
+        Table("Peak memory, MB", "measured", ("variant",), {"peak_mb": "150 frames", "long_peak_mb": "1500 frames"}),
+    ),
     "interpolation": (
         Table(
             "PSNR after interpolating subsampled images, dB, without a border of 5 pixels",
