@@ -42,7 +42,7 @@ def list_targets(ledger: Ledger) -> Iterator[Row]:
     growth = read("start_growth", part="start")
     yield must("simulation: start with ten times the clients, times as long", growth, "<=", 12)
     yield must("simulation: time of a round over a hand-written loop's", read("over_hand", part="round"), "<=", 1.15)
-    yield must("simulation: the same with counting", read("over_hand", part="counted round"), "<=", 1.8)
+    yield must("simulation: the same with counting", read("counted_over_hand", part="counted round"), "<=", 1.8)
     singly = read("over_one_by_one", part="start")
     yield must("simulation: start on arrays, over that on examples that are read one by one", singly, "<=", 0.4)
 

@@ -124,9 +124,9 @@ def measure_rounds(count: int, rounds: int, *, counts: bool = False) -> Row:
     _federate(clients, rounds + 1, take_turn, counts=counts)
     spans_s = [end - begin for begin, end in itertools.pairwise(stamps_s[1:])]
     ours_s, hand_s = spans_s[::2], spans_s[1::2]
-    return {
-        "clients": count,
+    figures = {
         "round_s": statistics.median(ours_s),
         "hand_s": statistics.median(hand_s),
         "over_hand": statistics.median(a / b for a, b in zip(ours_s, hand_s, strict=True)),
     }
+    return {"clients": count, **{f"counted_{name}" if counts else name: value for name, value in figures.items()}}
