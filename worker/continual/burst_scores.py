@@ -17,9 +17,10 @@ import xxhash
 from neurofed import metrics
 from neurofed.scoring.bursts import LABELS, NEW, OLD, choose_burst_score
 from neurofed.scoring.scores import Evaluation
+from worker.compat.contents import hash_earlier_contents, upgrade_contents
 from worker.data.split_history import find_history
 from worker.state import State, StateStore
-from worker.sums.example_digests import hash_contents, hash_examples
+from worker.sums.example_digests import hash_contents
 from worker.task import RoundState, TaskConfig
 from worker.trainer import Trainer
 from workloads.own_data import Example, OwnData
@@ -43,6 +44,7 @@ def find_old_examples(own_data: OwnData, state: RoundState, task: TaskConfig) ->
     if not (other_run := task.unseen_by or (task.initial_model if task.accepted_round == 0 else "")):
         return rounds <= last_old
     history = find_history({run.name: [run] for run in state.store.folder.glob("*/")}, other_run)
+    history = upgrade_contents(history, own_data.folder, contents)
     was_held_out = np.isin(np.fromiter(contents.values(), np.uint64), history.held_out_contents)
     if not task.unseen_by:
         return was_held_out
@@ -60,12 +62,18 @@ def find_new_labels(
     examples = [example for example in (*own_data.train, *own_data.test) if example.label]
     if not examples:
         return []
-    pairs = zip(hash_examples(own_data.folder, examples), examples, strict=True)
-    digests = [xxhash.xxh3_64_intdigest(f"{digest.content}/{e.label}".encode()) >> 1 for digest, e in pairs]
+    digests = _hash_labels(examples, hash_contents(own_data.folder, examples))
+    earlier = _hash_labels(examples, hash_earlier_contents(own_data.folder, (example.path for example in examples)))
     known = _load_rounds(state.store, state.run_id, _LABELS_PREFIX + name, round_number)
-    rounds = np.array([known.get(digest, round_number if known else -1) for digest in digests], np.int64)
+    default = round_number if known else -1
+    pairs = zip(digests, earlier, strict=True)
+    rounds = np.array([known.get(digest, known.get(old, default)) for digest, old in pairs], np.int64)
     _store_rounds(state, _LABELS_PREFIX + name, round_number, known, digests, rounds)
     return [example for example, first in zip(examples, rounds, strict=True) if first >= first_round]
+
+
+def _hash_labels(examples: Sequence[Example], contents: Mapping[str, int]) -> list[int]:
+    return [xxhash.xxh3_64_intdigest(f"{contents[one.path]}/{one.label}".encode()) >> 1 for one in examples]
 
 
 def _load_rounds(store: StateStore, run_id: str, key: str, round_number: int) -> dict[int, int]:

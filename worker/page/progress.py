@@ -9,6 +9,7 @@ from typing import Any
 
 from neurofed.errors import DataError
 from neurofed.options.standing import MIN_NEW_EXAMPLES
+from worker.compat.contents import upgrade_contents
 from worker.data.split_history import STATE_PREFIX, SplitHistory, read_history
 from worker.sums.example_digests import hash_contents
 from worker.sums.summed_examples import find_pending
@@ -41,7 +42,8 @@ class LabelProgress:
         progress = None
         with contextlib.suppress(DataError, OSError):  # a round may be replacing the state
             history = read_history(self._state_dir / run / f"{STATE_PREFIX}{self._data}") or SplitHistory()
-            examples = history.choose_sides(listing, hash_contents(self._folder, listing.examples))
+            contents = hash_contents(self._folder, listing.examples)
+            examples = upgrade_contents(history, self._folder, contents).choose_sides(listing, contents)
             names = dict(zip(apply_renames(self._folder, classes), classes, strict=True))
             training = [one._replace(label=names.get(one.label, one.label)) for one in examples if not one.held_out]
             pending = find_pending(self._state_dir / run, self._data, self._folder, training)

@@ -20,9 +20,8 @@ import xxhash
 from neurofed.options.standing import MIN_NEW_EXAMPLES
 from neurofed.storage import state_file
 from neurofed.transport.record_names import POLL_WAITING_UNIT
-from worker.compat.sums import read_sums_history
+from worker.compat.sums import has_upgraded_digests, read_sums_history
 from worker.state import State, StateStore
-from worker.sums.example_digests import hash_examples
 from worker.sums.sums_history import SumsHistory, list_contents
 from workloads.own_data import Example, OwnData
 
@@ -63,10 +62,12 @@ class SumsSelection:
         self._run_id = run_id
         self._name = name
         self._round_number = round_number
-        self._digests = hash_examples(own_data.folder, own_data.train)
+        key = _STATE_PREFIX + name
+        state = store.load(run_id, key, round_number + 1)
+        history, self._digests = read_sums_history(state, own_data.folder, own_data.train)
+        if state and has_upgraded_digests(state, history) and state.round_number == store.list_rounds(run_id, key)[0]:
+            store.save(run_id, key, history.to_state(state.round_number))  # the next sums may be far off
         self._present = present = frozenset(self._digests)
-        state = store.load(run_id, _STATE_PREFIX + name, round_number + 1)
-        history = read_sums_history(state, own_data.folder, own_data.train, self._digests) if state else SumsHistory()
         self._is_stored = bool(state and state.round_number == round_number and history.newest <= present)
         takes_all = trusts or (state is None and not has_round_zero)
         self._history = history if self._is_stored else history.advance(present, round_number, trusts=takes_all)
@@ -124,8 +125,9 @@ def find_pending(run_folder: Path, name: str, folder: Path, training: Sequence[E
     noted = _read_newest(run_folder / (_OBSTACLE_PREFIX + name))
     if state is None and noted is None:
         return None
-    digests = hash_examples(folder, training)
-    history = read_sums_history(state, folder, training, digests) if state else SumsHistory(changes=(frozenset(),))
+    history, digests = read_sums_history(state, folder, training)
+    if state is None:
+        history = SumsHistory(changes=(frozenset(),))
     present = frozenset(digests)
     changed = len(list_contents(present ^ history.newest))
     return PendingChanges(changed, history.count_needed_changes(present), noted.facts["obstacle"] if noted else "")

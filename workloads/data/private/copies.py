@@ -12,7 +12,7 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from workloads.data.private.file_digest import hash_content, hash_whole_content
+from workloads.data.private.file_digest import hash_content, hash_pieces
 from workloads.data.private.held_out import Example, GroupName
 from workloads.data.private.walk import FileVersion, LeftOut, Reason
 from workloads.readers.clip_paths import ClipPath
@@ -75,7 +75,7 @@ def _find_equal_sources(
         source: tuple(versions[file][0] for file in frames[source]) if frames else versions[source][0]
         for source in sources
     }
-    for hash_file in (hash_content, hash_whole_content):
+    for hash_file in (hash_pieces, hash_content):
         suspects = _select_repeated(contents)
         contents = {}
         for source in suspects:

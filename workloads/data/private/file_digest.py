@@ -13,7 +13,7 @@ from workloads.readers.frame_folders import list_source_files
 
 _CHUNK_BYTES = 1 << 18
 _PIECES, _PIECE_BYTES = 16, 1 << 16
-"""Of a larger file, `hash_content` reads evenly spaced pieces. A board's videos can have many gigabytes."""
+LARGE_FILE_BYTES = _PIECES * _PIECE_BYTES
 
 
 def read_file_version(path: Path) -> tuple[int, ...]:
@@ -49,27 +49,30 @@ def hash_files(files: Iterable[Path], *, only_ends: bool = False) -> bytes:
 
 @functools.lru_cache(maxsize=1 << 18)
 def hash_content(path: str, version: FileVersion) -> bytes:
-    """A digest of a file's content, or of pieces of it. Stored states have it, so it must not change.
+    """A digest of all bytes of a file. Stored states have it, so it must not change.
 
-    Equal digests prove no copy: see `hash_whole_content`. Each version is read once. Raises `OSError` if it cannot be.
+    Each version is read once. Raises `OSError` if it cannot be.
     """
     size_bytes, _, _ = version
     digest = xxhash.xxh3_64(seed=size_bytes)
     with open(path, "rb") as file:  # noqa: PTH123  # `Path` would take as long as a small file
-        for offset in range(0, size_bytes, max(_PIECE_BYTES, size_bytes // _PIECES)):
-            file.seek(offset)
-            digest.update(file.read(_PIECE_BYTES))
+        while chunk := file.read(_CHUNK_BYTES):
+            digest.update(chunk)
     return digest.digest()
 
 
 @functools.lru_cache(maxsize=1 << 18)
-def hash_whole_content(path: str, version: FileVersion) -> bytes:
-    """As `hash_content`, but of every byte. It is for the few files whose pieces agree with those of another."""
+def hash_pieces(path: str, version: FileVersion) -> bytes:
+    """As `hash_content`, but of evenly spaced pieces of a large file. It can only show that two files differ.
+
+    States up to version 0.10 have it, so it must not change.
+    """
     size_bytes, _, _ = version
-    if size_bytes <= _PIECES * _PIECE_BYTES:
+    if size_bytes <= LARGE_FILE_BYTES:
         return hash_content(path, version)
-    digest = xxhash.xxh3_64()
+    digest = xxhash.xxh3_64(seed=size_bytes)
     with Path(path).open("rb") as file:
-        while chunk := file.read(_CHUNK_BYTES):
-            digest.update(chunk)
+        for offset in range(0, size_bytes, size_bytes // _PIECES):
+            file.seek(offset)
+            digest.update(file.read(_PIECE_BYTES))
     return digest.digest()

@@ -43,7 +43,7 @@ def test_no_worker_scores_what_any_worker_trains_on(tmp_path, place):
 
 def test_large_files_are_copies_only_if_all_their_bytes_agree(tmp_path):
     def draw(mark):
-        return f"{' ' * 70_000}{mark}".ljust(1_200_000)  # between the first two pieces of `hash_content`
+        return f"{' ' * 70_000}{mark}".ljust(1_200_000)  # between the first two pieces of `hash_pieces`
 
     contents = {"train/cat/a.png": 1, "train/dog/b.png": 2, "test/cat/c.png": 3, "test/dog/d.png": 2}
     folder = write(tmp_path / "all", {path: draw(mark) for path, mark in contents.items()})
