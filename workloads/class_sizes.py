@@ -21,7 +21,7 @@ EVEN: Final = "even"
 
 
 def are_uneven(sizes: Sequence[float]) -> bool:
-    """Whether classes of these sizes are balanced by default. A class without examples does not count."""
+    """Whether classes of these sizes are balanced by a head refit. A class without examples does not count."""
     present = [size for size in sizes if size > 0]
     return bool(present) and max(present) > UNEVEN_RATIO * min(present)
 
@@ -39,6 +39,12 @@ def format_class_sizes(counts: Sequence[int]) -> str:
     if not are_uneven(counts):
         return ""
     return ",".join(f"{count / max(counts) or 1:.2g}" for count in counts)
+
+
+def describe_sizes(classes: Sequence[str], sizes: Sequence[float]) -> str:
+    """How the largest class compares with the smallest."""
+    largest, smallest = classes[sizes.index(max(sizes))], classes[sizes.index(min(sizes))]
+    return f"{largest!r} has about {max(sizes) / min(sizes):.0f} times as many examples as {smallest!r}"
 
 
 def parse_class_sizes(text: str, classes: int | None = None) -> tuple[float, ...]:

@@ -132,7 +132,7 @@ class ClassificationSettings(DatasetSettings):
     balance_classes: bool = False
     """Whether each worker adjusts its loss to its own class counts. Without it, `class_sizes` balances the classes."""
     class_sizes: PlainText = ""
-    """Relative sizes of all workers' classes, such as `180,9`, or `even` for no balancing. Empty lets the run count."""
+    """Relative sizes of all workers' classes, such as `180,9`, or `even` for no balancing. If empty, a refit counts."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -57,6 +57,7 @@ class WorkloadTraits:
     balance_classes: bool = False
     class_sizes: str | None = None
     """None if there is no such setting."""
+    label_smoothing: float = 0.0
     privacy_obstacle: str = "covers only the frozen backbones of image-classification: use its --preset pretrained"
     """Why `--privacy dp-examples` cannot train with these settings, as the rest of a sentence; empty if it can."""
     has_trained_start: bool = False

@@ -40,8 +40,8 @@ OURS, LARGE, RANDOM, CONV3, FLOWER = "pretrained", "ResNet-50", "random head", "
 TRAINED, RELU, LARGE_RELU = "head after five rounds", "frozen ReLU ResNet-18", "frozen ReLU ResNet-50"
 _SKEWED = tuple(PARTITIONS)[1:]
 _TUNING_ROUNDS = 2
-_UNBALANCED = {"class_sizes": "even"}
-_BALANCING = {"default": {}, "no balancing": _UNBALANCED}
+_STATED = "stated sizes"
+_BALANCING = ((OURS, "default"), (OURS, "no balancing"), ("small", "default"), ("small", _STATED))
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,7 @@ class Benchmark:
         for seed in plan.seeds:
             self._once(LARGE, first, partial(self._simulate, seed, **self._large), seed=seed)
         self._measure_trade_off()
-        for seed, preset, balancing in itertools.product(plan.seeds, (OURS, "small"), _BALANCING):
+        for seed, (preset, balancing) in itertools.product(plan.seeds, _BALANCING):
             train = partial(self._score_balancing, preset, balancing, seed)
             self._once("balancing", first, train, preset=preset, balancing=balancing, seed=seed)
 
@@ -142,14 +142,15 @@ class Benchmark:
         }
 
     def _train_conv3(self, seed: int) -> Row:
-        """The comparison is of the plain accuracy, so the baseline does not give up any for the rare class."""
-        photos, settings = self.sets[0], {**self._plan.settings, **_UNBALANCED}
+        photos, settings = self.sets[0], self._plan.settings
         run = simulate(describe_run("small", seed, settings), photos.split(seed), self._work / "run")
         return {"accuracy": run.accuracy, "image_j_modelled": features.model_network_energy_j(photos, run)}
 
     def _score_balancing(self, preset: str, balancing: str, seed: int) -> Row:
         settings = self._settings if preset == OURS else self._plan.settings
-        run = describe_run(preset, seed, {**settings, **_BALANCING[balancing]})
+        counts = ",".join(map(str, self.sets[0].list_training().labels.bincount().tolist()))
+        sizes = {"default": "", "no balancing": "even", _STATED: counts}[balancing]
+        run = describe_run(preset, seed, {**settings, "class_sizes": sizes})
         quality = simulate(run, self.sets[0].split(seed), self._work / "run").report["quality"]
         return {name: quality[name] for name in ("accuracy", "balanced_accuracy")}
 

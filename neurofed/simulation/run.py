@@ -313,7 +313,8 @@ def _describe_data(run: RunSpec, data: LocalData, clients: Iterable[Client]) -> 
                 f"--data: no {kinds} in {folder}: each client needs a folder, which "
                 f"`neurofed data split FOLDER PARTS --workers {len(owners)}` can create"
             )
-    return [agree_on_data(run, owners), *(RunNoted(text=text) for text in advise_on_data(run, owners))]
+    agreed = agree_on_data(run, owners)
+    return [agreed, *(RunNoted(text=text) for text in advise_on_data(run, owners, agreed.classes))]
 
 
 def _scan_client_data(data: LocalData, client: str) -> _ClientData:

@@ -1,11 +1,7 @@
-"""Keeps a run's setting `class_sizes` equal to what the aggregator knows of all workers' classes.
+"""Keeps a run's setting `class_sizes` equal to the totals of its head refit, so that training does not undo the head.
 
-Workers balance their loss by that setting, and the run compares its models by the balanced accuracy. A head refit
-needs no setting, because its own totals have the counts. The aggregator learns the counts without a further message:
-
-    workers that tell them (`--data-tells counts`)   `server.own_data.agree_on_data`
-    data that every machine has                      `ClassBalance.start`
-    the totals of a head refit before training       `ClassBalance.follow`
+Workers balance their loss by that setting, and the run compares its models by the balanced accuracy. A run without a
+head refit before training has only the sizes that the user states.
 """
 
 from __future__ import annotations
@@ -19,7 +15,7 @@ import numpy as np
 from neurofed.v1.control_pb2 import RunSpec
 from neurofed.v1.monitor_pb2 import RunNoted
 from server.own_data import find_class_sizes_key, may_set_class_sizes
-from workloads.class_sizes import EVEN, format_class_sizes, parse_class_sizes
+from workloads.class_sizes import EVEN, describe_sizes, format_class_sizes, parse_class_sizes
 from workloads.task import AnyTask
 
 _STALE_FACTOR: Final = 1.5
@@ -47,7 +43,7 @@ class ClassBalance:
         return self.run.settings.get(find_class_sizes_key(self.run), "")
 
     def start(self) -> None:
-        """Before round 0: count the classes of shared data, or tell the user of the sizes that the run has."""
+        """Before round 0: tell the user of the sizes that the run has."""
         from workloads.dataset_task import ClassificationTask  # it imports torch
 
         task = self.task
@@ -55,8 +51,6 @@ class ClassBalance:
             return
         if sizes := parse_class_sizes(self._setting):
             self.emit(RunNoted(text=_describe(task.classes, sizes)))
-        elif not self.run.data:
-            self.follow(np.bincount(task.data.train.labels, minlength=len(task.classes)).tolist())
 
     def follow(self, counts: Sequence[int]) -> None:
         """Take the numbers of examples of all workers, in the order of the classes."""
@@ -80,9 +74,7 @@ def _are_similar(new: Sequence[float], old: Sequence[float]) -> bool:
 def _describe(classes: Sequence[str], sizes: Sequence[float]) -> str:
     if not sizes:
         return "the classes are nearly even, so the run does not balance them"
-    smallest, largest = classes[int(np.argmin(sizes))], classes[int(np.argmax(sizes))]
     return (
-        f"{largest!r} has about {max(sizes) / min(sizes):.0f} times as many examples as {smallest!r}, so the run "
-        f"balances the classes and ranks models by their balanced accuracy: --set workload.class_sizes={EVEN} turns "
-        "that off"
+        f"{describe_sizes(classes, sizes)}, so the run balances the classes and ranks models by their balanced "
+        f"accuracy: --set workload.class_sizes={EVEN} turns that off"
     )

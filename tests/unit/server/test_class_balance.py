@@ -1,5 +1,6 @@
-"""A run balances uneven classes by the totals of all workers, and leaves even ones alone."""
+"""A head refit balances uneven classes by the totals of all workers. Without one, the user states their sizes."""
 
+import re
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -14,7 +15,7 @@ from neurofed.errors import ConfigError, DataError
 from neurofed.events.log import read_events
 from neurofed.options.own_data import validate_offers
 from neurofed.v1.fleet_pb2 import DataOffer
-from server.own_data import agree_on_data, merge_offers
+from server.own_data import advise_on_data, agree_on_data, merge_offers
 from worker.data.offers import FolderWatch
 
 CLASSES = ("cracked", "sound")
@@ -61,9 +62,16 @@ def make_workers(*counts):
     return [SimpleNamespace(name=f"w{n}", data={"own": offer}) for n, offer in enumerate(offers)]
 
 
-def agree(workers, **options):
-    run = run_spec("image-classification", preset="tiny", data="own", **{"workers": 3, **options})
-    return agree_on_data(run, workers).settings.get("class_sizes")
+def find_advised_sizes(notes):
+    found = re.search(r"class_sizes=(\S+) balances the loss", " ".join(notes))
+    return found and found[1]
+
+
+def advise(workers, **options):
+    run = run_spec("image-classification", data="own", **{"preset": "tiny", "workers": 3, **options})
+    agreed = agree_on_data(run, workers)
+    assert "class_sizes" not in agreed.settings
+    return find_advised_sizes(advise_on_data(run, workers, agreed.classes))
 
 
 @pytest.mark.parametrize(
@@ -77,28 +85,29 @@ def agree(workers, **options):
         ([(3, 60)] * 2, None),
     ],
 )
-def test_the_sizes_are_those_of_all_workers_together_and_only_if_all_tell_them(counts, sizes):
-    assert agree(make_workers(*counts)) == sizes
+def test_the_advised_sizes_are_those_of_all_workers_together_and_only_if_all_tell_them(counts, sizes):
+    assert advise(make_workers(*counts)) == sizes
 
 
 @pytest.mark.parametrize(
     "options",
     [
         {"privacy": "dp"},
-        {"strategy": "median"},
-        {"every_s": 1},
+        {"preset": "pretrained"},
+        {"settings": {"workload.label_smoothing": 0.1}},
+        {"every_s": 1, "new_classes": True},
         {"settings": {"workload.balance_classes": True}},
         {"settings": {"workload.class-sizes": "even"}},
         {"settings": {"workload.class_sizes": "1,3"}},
     ],
 )
-def test_some_runs_do_not_use_the_workers_counts(options):
-    assert agree(make_workers(*[(3, 60)] * 3), **options) is None
+def test_some_runs_need_no_advice_or_could_not_follow_it(options):
+    assert advise(make_workers(*[(3, 60)] * 3), **options) is None
 
 
 def test_stated_sizes_are_refused_in_a_run_that_adds_classes():
     with pytest.raises(ConfigError, match="--new-classes"):
-        agree(make_workers(*[(3, 60)] * 3), every_s=1, new_classes=True, settings={"workload.class_sizes": "1,3"})
+        advise(make_workers(*[(3, 60)] * 3), every_s=1, new_classes=True, settings={"workload.class_sizes": "1,3"})
 
 
 def test_a_relay_adds_the_counts_of_its_workers():
@@ -131,9 +140,9 @@ def offer_many_classes(folder, names):
 
 
 @pytest.mark.slow
-def test_the_most_classes_with_the_longest_names_are_balanced(tmp_path):
+def test_the_most_classes_with_the_longest_names_get_their_sizes(tmp_path):
     workers = offer_many_classes(tmp_path, [f"{number:04}".ljust(100, "\u0436") for number in range(1000)])
-    assert agree(workers) == ",".join(["1", *["0.25"] * 999])
+    assert advise(workers) == ",".join(["1", *["0.25"] * 999])
 
 
 def test_the_limit_of_offers_holds_the_longest_names_in_any_script():
@@ -143,19 +152,22 @@ def test_the_limit_of_offers_holds_the_longest_names_in_any_script():
 
 
 @pytest.mark.slow
-def test_one_class_too_many_is_counted_and_a_list_of_classes_is_still_balanced(tmp_path):
+def test_one_class_too_many_is_counted_and_a_list_of_classes_still_gets_its_sizes(tmp_path):
     workers = offer_many_classes(tmp_path, [f"c{number:04}" for number in range(1001)])
     with pytest.raises(ConfigError, match="2 to 1000 classes, but the workers have 1001"):
-        agree(workers)
-    assert agree(workers, settings={"workload.classes": "c0000,c1000"}) == "1,0.25"
+        advise(workers)
+    assert advise(workers, settings={"workload.classes": "c0000,c1000"}) == "1,0.25"
 
 
 @pytest.mark.slow
-def test_a_preset_without_a_refit_finds_the_rare_class(tmp_path):
+def test_a_preset_without_a_refit_is_balanced_only_by_the_sizes_that_it_advises(tmp_path):
     options = f"--preset tiny --rounds 2 --no-trace --data own={write_workers(tmp_path / 'parts', [(3, 60)] * 3)}"
-    simulate(tmp_path, "default", options)
-    simulate(tmp_path, "off", f"{options} --set workload.class_sizes=even")
-    assert read_last_accuracy(tmp_path / "default") >= 0.8
+    default = simulate(tmp_path, "default", options)
+    off = simulate(tmp_path, "off", f"{options} --set workload.class_sizes=even")
+    assert default["rounds"][-1]["model_sha256"] == off["rounds"][-1]["model_sha256"]
+    sizes = find_advised_sizes(note.text for note in list_events(tmp_path / "default", "run_noted"))
+    simulate(tmp_path, "stated", f"{options} --set workload.class_sizes={sizes}")
+    assert read_last_accuracy(tmp_path / "stated") >= 0.8
     assert read_last_accuracy(tmp_path / "off") <= 0.6
 
 
@@ -169,8 +181,7 @@ def test_workers_that_are_skewed_but_even_in_total_train_the_same_weights(tmp_pa
 
 
 @pytest.mark.slow
-def test_after_a_balanced_refit_the_workers_compare_models_by_the_balanced_accuracy(tmp_path, monkeypatch):
-    monkeypatch.setattr("neurofed.simulation.run.FolderWatch", lambda folders, _: FolderWatch(folders, "classes"))
+def test_after_a_balanced_refit_the_workers_compare_models_by_the_balanced_accuracy(tmp_path):
     rng = np.random.default_rng(0)
     for worker in range(3):
         write_classes(tmp_path / f"parts/worker-{worker}", (10, 60), rng)
