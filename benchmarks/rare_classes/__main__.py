@@ -81,7 +81,9 @@ def list_targets(rows: Sequence[Row]) -> Iterator[Row]:
         balancing = "default"
         if model in ("run of small", "run of tiny"):  # without a head refit, only the user turns balancing on
             balancing = _STATED
-            yield must(f"{model}: points of balanced accuracy that the default gains", find_gain(model, "default"), ">=", 0)
+            yield must(
+                f"{model}: points of balanced accuracy that the default gains", find_gain(model, "default"), ">=", 0
+            )
         yield must(f"{model}, {balancing}: points of balanced accuracy gained", find_gain(model, balancing), ">=", 1)
         yield must(f"{model}, {balancing}: points of accuracy lost", -find_gain(model, balancing, "accuracy"), "<=", 5)
         if model.startswith("run"):

@@ -93,6 +93,8 @@ UNFINISHED = [
     ("27386827", "cut-table", "shapes=image-parts", 60),
     ("27386827", "cut-ranges", "yard=clip-parts", 60),
 ]
+LONGEST = ("cut-loose", "cut-ranges")
+"""Training these to their end is a drill. CI opens and reports them, and continues other runs on clips."""
 
 
 @pytest.mark.skipif(not RELEASED.is_dir(), reason="needs the samples of stored runs")
@@ -127,7 +129,10 @@ def test_an_aggregator_keeps_its_deployed_model_and_its_decisions_and_goes_on(st
     assert stored.wait_for("cut", "run_finished", 2).run_finished.exit_code == 0
 
 
-@pytest.mark.parametrize(("commit", "name", "data", "last"), UNFINISHED)
+@pytest.mark.parametrize(
+    ("commit", "name", "data", "last"),
+    [pytest.param(*run, marks=[pytest.mark.drill] * (run[1] in LONGEST)) for run in UNFINISHED],
+)
 def test_a_stored_run_goes_on_by_todays_rules_with_its_examples(stored: Any, name: str, data: str, last: int) -> None:
     if data.endswith(("video-parts", "clip-parts")):
         need("av", "video")

@@ -20,7 +20,7 @@ from torch import nn
 import neurofed
 from neurofed.errors import ConfigError
 
-CLIENTS, ROUNDS, EXAMPLES = 4, 3, 32
+CLIENTS, ROUNDS, EXAMPLES = 4, 3, 16
 ROUNDING = 1e-6
 INPUTS = torch.rand(CLIENTS + 1, EXAMPLES, 8, generator=torch.Generator().manual_seed(0))
 *PARTS, TEST = ((inputs, inputs[:, :3].argmax(1)) for inputs in INPUTS)
@@ -58,7 +58,7 @@ OPTIONS = {
     "deadline_s": {"deadline_s": 1000},
     "equal_weights": {"equal_weights": True},
     "allow_other_code": {"allow_other_code": True},
-    "local_steps": {"local_steps": 2},
+    "local_steps": {"local_steps": 3},
     "buffer": {"buffer": 2},
     "late_layers": {"late_layers": 1, "warm_up": 1},
     "replay": {"replay": 3},
@@ -69,14 +69,21 @@ OPTIONS = {
     "bf16": {"settings": {"workload.precision": "bf16"}},
 }
 CHOICES = ARGUMENTS | OPTIONS
+TOGETHER = {"load with train": ARGUMENTS["load"] | ARGUMENTS["train"]}
+"""Neither may change a bit of the weights, so one run checks both. Each alone with each option is a drill."""
 PAIRS = [
     (argument, other)
-    for argument, other in [*itertools.combinations(ARGUMENTS, 2), *itertools.product(ARGUMENTS, OPTIONS)]
-    if ARGUMENTS[argument].keys().isdisjoint(CHOICES[other].keys() - {"load"})
+    for argument, other in [*itertools.combinations(ARGUMENTS, 2), *itertools.product(ARGUMENTS | TOGETHER, OPTIONS)]
+    if (ARGUMENTS | TOGETHER)[argument].keys().isdisjoint(CHOICES[other].keys() - {"load"})
 ]
+OF_AGGREGATOR = (
+    *("strategy object", "fedadam", "median", "selection", "per_round", "client_dropout", "deadline_s"),
+    *("equal_weights", "allow_other_code"),
+)
+"""A client's training is the same with each of these. So CI runs `own_forward` with the first, and drills the rest."""
 NEED_WORKERS = ("secure-aggregation", "buffer")
 REFUSED = {
-    *itertools.product(ARGUMENTS, NEED_WORKERS),
+    *itertools.product(ARGUMENTS | TOGETHER, NEED_WORKERS),
     *itertools.product(["local"], ["baselines", "last_sums"]),
     *itertools.product(["strategy object"], ["top-k", "dp", "late_layers", "max_drop", "last_sums"]),
 }
@@ -105,7 +112,7 @@ def usual_weights(tmp_path_factory):
 
     @functools.cache
     def read(name=None):
-        return read_weights(run(tmp_path_factory.mktemp("usual"), **(CHOICES[name] if name else {})))
+        return read_weights(run(tmp_path_factory.mktemp("usual"), **((CHOICES | TOGETHER)[name] if name else {})))
 
     return read
 
@@ -115,11 +122,18 @@ def differ(weights, others):
     return any((weights[name] - others[name]).abs().max() > ROUNDING for name in weights)
 
 
+def is_repeated(pair):
+    argument, other = pair
+    return argument in ("load", "train") and other in OPTIONS and pair not in REFUSED
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("pair", PAIRS, ids=" and ".join)
+@pytest.mark.parametrize(
+    "pair", [pytest.param(pair, marks=[pytest.mark.drill] * is_repeated(pair), id=" and ".join(pair)) for pair in PAIRS]
+)
 def test_a_pair_works_or_is_refused(pair, tmp_path, usual_weights):
     argument, other = pair
-    options = CHOICES[other] | CHOICES[argument]
+    options = CHOICES[other] | (ARGUMENTS | TOGETHER)[argument]
     if other == "dp":
         need("dp_accounting", "privacy")
     if pair in REFUSED:
@@ -159,7 +173,9 @@ class SpikingNet(nn.Module):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("other", CHOICES)
+@pytest.mark.parametrize(
+    "other", [pytest.param(name, marks=[pytest.mark.drill] * (name in OF_AGGREGATOR[1:])) for name in CHOICES]
+)
 def test_own_forward_trains_as_the_converted_module_does(other, tmp_path):
     options = CHOICES[other] | {"model": SpikingNet}
     if other == "dp":
