@@ -63,7 +63,7 @@ def make_workers(*counts):
 
 
 def find_advised_sizes(notes):
-    found = re.search(r"class_sizes=(\S+) balances the loss", " ".join(notes))
+    found = re.search(r"workload\.(?:class_sizes=)?(\S+) balances the loss", " ".join(notes))
     return found and found[1]
 
 
@@ -140,9 +140,9 @@ def offer_many_classes(folder, names):
 
 
 @pytest.mark.slow
-def test_the_most_classes_with_the_longest_names_get_their_sizes(tmp_path):
+def test_the_most_classes_with_the_longest_names_get_advice(tmp_path):
     workers = offer_many_classes(tmp_path, [f"{number:04}".ljust(100, "\u0436") for number in range(1000)])
-    assert advise(workers) == ",".join(["1", *["0.25"] * 999])
+    assert advise(workers) == "balance_classes=true", "their sizes would not fit a note"
 
 
 def test_the_limit_of_offers_holds_the_longest_names_in_any_script():
