@@ -139,6 +139,7 @@ services:
       NEUROFED_MONITOR_ADDRESS: aggregator:9050
       NEUROFED_MODELS_ADDRESS: aggregator:9050
       NEUROFED_USE_ADDRESS: aggregator:9050
+      NEUROFED_EVALUATE_ADDRESS: aggregator:9050
       NEUROFED_STOP_ADDRESS: aggregator:9050
       NEUROFED_PAUSE_ADDRESS: aggregator:9050
       NEUROFED_RESUME_ADDRESS: aggregator:9050

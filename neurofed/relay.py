@@ -23,6 +23,7 @@ from neurofed.security.options import Security
 from neurofed.storage.files import write_atomically
 from neurofed.storage.modes import PUBLIC
 from neurofed.transport.buffers import Rope
+from neurofed.transport.site_records import ORIGINS
 from neurofed.v1 import fleet_pb2, records_pb2
 from server.access import AggregatorPorts
 from server.fleet.service import FleetService
@@ -128,6 +129,8 @@ class _RelayExecutor:
 
     def __call__(self, running: RunningTask) -> tuple[records_pb2.Content, Rope]:
         execute = self._pass_on if is_hand_out(running.task.task_id) else self._run
+        if any(ORIGINS in config.values for config in running.task.content.configs.values()):
+            execute = self._score_sites
         try:
             return flower.records_to_content(execute(running))
         except StoppedError:
@@ -137,6 +140,13 @@ class _RelayExecutor:
         report = partial(running.report, 0, 1, {})
         self.relay.models.pass_on(running.task, running.blob, lambda: not running.cancelled, report)
         return RecordDict()
+
+    def _score_sites(self, running: RunningTask) -> RecordDict:
+        def is_wanted() -> bool:
+            running.report(0, 1, {})  # the relay has its own time limit, so it has not stalled
+            return not running.cancelled
+
+        return self.relay.score_sites(running.task, running.blob, is_wanted)
 
     def _run(self, running: RunningTask) -> RecordDict:
         self._running, self._events = running, 0

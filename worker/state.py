@@ -100,6 +100,10 @@ class StateStore:
                 self.forget(run_id)
             write_atomically(self.folder / run_id / _BEGUN_FILE, now.encode())
 
+    def is_of_run(self, run_id: str, begun_unix_s: float) -> bool:
+        """False if the states with this name are those of another run."""
+        return not begun_unix_s or repr(begun_unix_s).startswith(self._read_begun(run_id))
+
     def _read_begun(self, run_id: str) -> str:
         path = self.folder / require_run_id(run_id) / _BEGUN_FILE
         return path.read_text(errors="replace").rstrip("\0") if path.exists() else ""

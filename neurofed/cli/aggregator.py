@@ -267,8 +267,8 @@ def monitor(
     if snapshot.reason:
         click.echo(f"neurofed: {adapt_commands(one_line(snapshot.reason))}", err=True)
     elif not as_json and snapshot.state == RUN_STATE_COMPLETED:
-        command = format_command(f"export {snapshot.run_id} --model model.safetensors")
-        _suggest_next_step(f"to save the model on the aggregator's machine: {command}")
+        command = format_command(f"export {snapshot.run_id} --address {address} --model model.safetensors")
+        _suggest_next_step(f"to save the model: {command}")
     sys.exit(snapshot.exit_code)
 
 

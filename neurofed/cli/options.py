@@ -46,6 +46,13 @@ address_option = click.option(
 address_file_option = click.option(
     "--address-file", type=click.Path(path_type=Path), help="File for the listening address, written when it is ready."
 )
+model_file_option = click.option(
+    "--model",
+    default="",
+    type=click.Path(),
+    metavar="FILE",
+    help="Use a model file of `neurofed export RUN --model FILE`.",
+)
 give_up_option = click.option(
     "--give-up-after-s",
     type=numbers.DURATION_S,
@@ -156,14 +163,7 @@ def model_options(function: F) -> F:
         shell_complete=complete_runs,
         help="Use the current model of this run; RUN@best or RUN@ROUND for another.",
     )
-    model = click.option(
-        "--model",
-        default="",
-        type=click.Path(),
-        metavar="FILE",
-        help="Use a model file of `neurofed export RUN --model FILE`.",
-    )
-    return run(model(function))
+    return run(model_file_option(function))
 
 
 def suggest_runs(out: Path) -> str:

@@ -12,8 +12,10 @@ import click
 from neurofed.api.run_folder import find_event_log, find_model
 from neurofed.cli.completion import complete_runs
 from neurofed.cli.options import json_option, out_option
+from neurofed.cli.remote_runs import fetch_runs, remote_options
 from neurofed.errors import StorageError
 from neurofed.scoring.best import get_score_title
+from neurofed.security.options import Security
 from neurofed.storage.run_folder import EVENTS_FILE, REPORT_PAGE
 
 if TYPE_CHECKING:
@@ -35,10 +37,11 @@ _MAX_RUN_COLUMNS = 4
     flag_value="",
     default=None,
     metavar="[FILE]",
-    help="Write the HTML page to FILE. Default: report.html in the run's folder.",
+    help="Write the HTML page to FILE. Default: report.html in the run's folder, or with --address RUN.html.",
 )
+@remote_options
 @json_option
-def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
+def report(run_id: str, out: Path, address: str, security: Security, html: str | None, as_json: bool) -> None:
     """Rebuild the report of RUN from its event log: report.json and report.html.
 
     With --json or --html FILE, the run's folder may be read-only. A report merges the older rounds of a long run, but
@@ -48,7 +51,9 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
     from neurofed.report import encode_html, report_data, write_report
     from neurofed.storage.files import write_atomically
 
-    events = find_event_log(out, run_id)
+    events = find_event_log(fetch_runs(address, security, out, [run_id], models=False), run_id)
+    if address and not html and (html is not None or not as_json):  # the copy of the run's folder is deleted
+        html = f"{run_id}.html"
     snapshot = summarize_log(events)
     try:
         write_report(events.parent, snapshot)
@@ -77,9 +82,17 @@ def report(run_id: str, out: Path, html: str | None, as_json: bool) -> None:
     type=click.Path(dir_okay=False, path_type=Path),
     help="Draw the score against the energy and the traffic into FILE, an SVG image.",
 )
+@remote_options
 @json_option
 def compare(
-    runs: tuple[str, ...], out: Path, html: Path | None, csv: Path | None, plot: Path | None, as_json: bool
+    runs: tuple[str, ...],
+    out: Path,
+    address: str,
+    security: Security,
+    html: Path | None,
+    csv: Path | None,
+    plot: Path | None,
+    as_json: bool,
 ) -> None:
     """Compare the settings, quality and cost of runs.
 
@@ -98,7 +111,7 @@ def compare(
     from neurofed.storage.files import write_atomically
     from neurofed.storage.modes import PUBLIC
 
-    data = compare_stored_runs(out, runs)
+    data = compare_stored_runs(fetch_runs(address, security, out, runs, models=False), runs)
     written = []
     for path, render in ((html, render_comparison), (None if prints_csv else csv, format_csv), (plot, draw_plot)):
         if path:
@@ -258,9 +271,12 @@ def _render_trend(run: JsonObject) -> str:
     metavar="FOLDER",
     help="Compare the export to ONNX with `neurofed predict` on the files in FOLDER too. Nothing of them is kept.",
 )
+@remote_options
 def export(
     run: str,
     out: Path,
+    address: str,
+    security: Security,
     tensorboard: Path | None,
     mlflow: str | None,
     jsonl: str | None,
@@ -277,6 +293,7 @@ def export(
         raise click.UsageError("nothing to export: add --model, --tensorboard, --mlflow, --jsonl or --otlp")
     if check is not None and (model is None or model.suffix.lower() != ".onnx"):
         raise click.UsageError("--check compares an export to ONNX: add --model FILE.onnx, or remove --check")
+    out = fetch_runs(address, security, out, [run], models=model is not None)
     if model is not None:
         _export_model(run, out, model, check)
     if any(target is not None for target in tools):

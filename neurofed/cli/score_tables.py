@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
+from typing import Any
 
 import click
 from rich import box
+from rich.cells import cell_len, set_cell_size
 from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
@@ -17,6 +20,7 @@ from neurofed.report.classes import MAX_NUMBERED, MISTAKES_SHOWN, sort_by_recall
 from neurofed.report.data import report_data
 from neurofed.report.lines import format_scores, format_warning
 from neurofed.report.quality import assess_model, find_warnings
+from neurofed.report.sites import format_site_table
 from neurofed.report.summary import list_summary_lines
 from neurofed.scoring.scores import Confusion, Scores
 from neurofed.v1.monitor_pb2 import Snapshot
@@ -31,6 +35,23 @@ def print_summary(snapshot: Snapshot, console: TextConsole | None = None) -> Non
     headline, *lines = list_summary_lines(summary)
     warnings = [Text(f"warning: {_name_folder(warning['text'])}", "yellow") for warning in summary["warnings"]]
     for part in (Text(headline, "bold"), *map(Text, lines), *warnings, *map(Text, summary["advice"])):
+        console.print(part, soft_wrap=not console.is_terminal)
+
+
+def print_sites(summary: Mapping[str, Any]) -> None:
+    """Print the result of `summarize_sites`. The cause of a missing score does not widen the columns."""
+    console = TextConsole()
+    titles, rows = format_site_table(summary)
+    rows = [[one_line(cell, 500) for cell in row] for row in rows]
+    widths = [max(cell_len(row[i]) for row in (titles, *rows) if i < len(row) - 1) for i in range(len(titles) - 1)]
+    console.print(Text(f"{', '.join(summary['models'])} on the data {summary['data']!r}", "dim"), soft_wrap=True)
+    for row in (titles, *rows):
+        line = "  ".join(
+            [*(set_cell_size(cell, width) for cell, width in zip(row[:-1], widths, strict=False)), row[-1]]
+        )
+        console.print(Text(line.rstrip(), "bold" if row is titles else ""), soft_wrap=True)
+    warnings = [Text(f"warning: {one_line(warning['text'], 2000)}", "yellow") for warning in summary["warnings"]]
+    for part in (*warnings, *(Text(one_line(note, 2000), "dim") for note in summary["notes"])):
         console.print(part, soft_wrap=not console.is_terminal)
 
 

@@ -509,6 +509,10 @@ def _on_replacement_checked(snapshot: Snapshot, event: monitor_pb2.ReplacementCh
     (snapshot.deployment if event.earlier_run else snapshot.replacement).CopyFrom(event)
 
 
+def _on_labels_checked(snapshot: Snapshot, event: monitor_pb2.LabelsChecked) -> None:
+    snapshot.labels.CopyFrom(event)
+
+
 def _on_predictions_counted(snapshot: Snapshot, event: monitor_pb2.PredictionsCounted) -> None:
     snapshot.predictions.CopyFrom(event)
 

@@ -24,9 +24,11 @@ from neurofed.report.decision import NOT_DEPLOYED, REFUSED_MODEL, describe_refus
 from neurofed.report.gain import describe_worse_result
 from neurofed.report.lost_work import find_lost_work
 from neurofed.report.refused import REFUSED_WORKERS, describe_refused
+from neurofed.report.sites import LIST_ADVICE
 from neurofed.report.unfinished import UNFINISHED, describe_unfinished_run
 from neurofed.report.unscored import NO_SCORE, describe_unscored_run
 from neurofed.scoring.best import PSNR, SELECTED, balances_classes, format_score, get_score_title
+from neurofed.scoring.exchanged import describe_exchanged
 from neurofed.scoring.score_counts import unpack_counts
 from neurofed.scoring.scores import Scores, ScoreWarning, find_warnings_without_counts
 from neurofed.v1.control_pb2 import RunState
@@ -40,6 +42,7 @@ WARNING_TITLES: Final[Mapping[str, str]] = {
     "quarantine": "A worker is in quarantine",
     "missing-workers": "A worker's updates are missing",
     "unreadable-data": "A worker cannot read many of its examples",
+    "exchanged-classes": "A site's labels contradict the model",
     "skipped-steps": "Training steps were skipped",
     "silent-layers": "Layers never fire",
     REFUSED_MODEL: "The run has kept its earlier model",
@@ -173,6 +176,8 @@ def find_warnings(snapshot: Snapshot) -> list[ScoreWarning]:
     texts["still-rising"] = _describe_rise(snapshot, scores.examples if scores else 0)
     texts |= find_lost_work(snapshot)
     texts[REFUSED_WORKERS] = _describe_refused(snapshot)
+    if exchanged := describe_exchanged(snapshot.labels.exchanged, snapshot.labels.sites):
+        texts["exchanged-classes"] = f"{exchanged} {LIST_ADVICE}"
     texts["other-code"] = _describe_other_code(snapshot)
     return [ScoreWarning(kind, one_line(texts[kind], 1000)) for kind in WARNING_TITLES if texts.get(kind)]
 

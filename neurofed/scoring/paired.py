@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import statistics
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -38,6 +39,17 @@ def list_example_scores(scores: Mapping[str, float], name: str) -> ExampleScores
         mean_size = len(answers) / len(sizes)
         values = [answer.is_correct * mean_size / sizes[answer.label] for answer in answers]
     return ExampleScores(values, [answer.group for answer in answers])
+
+
+def compute_mean_interval(values: Sequence[float]) -> tuple[float, float] | None:
+    """The 95 % interval of a mean, by Student's t. None for fewer than five values, or if one is not finite."""
+    if len(values) < 5 or not all(map(math.isfinite, values)):
+        return None
+    z, freedom = statistics.NormalDist().inv_cdf(0.975), len(values) - 1
+    terms = (z, (z**3 + z) / 4, (5 * z**5 + 16 * z**3 + 3 * z) / 96, (3 * z**7 + 19 * z**5 + 17 * z**3 - 15 * z) / 384)
+    t = sum(term / freedom**power for power, term in enumerate(terms))  # Abramowitz and Stegun, 26.7.5
+    mean, half = statistics.fmean(values), t * statistics.stdev(values) / math.sqrt(len(values))
+    return mean - half, mean + half
 
 
 def sum_differences(before: Sequence[float], after: ExampleScores) -> PairedSums | None:

@@ -1,5 +1,6 @@
 """The names of everything in the folder of a run, `runs/RUN`. `docs/formats.md` describes each format."""
 
+import re
 from typing import Final
 
 EVENTS_FILE: Final = "events.jsonl"
@@ -26,3 +27,10 @@ BASELINES_FOLDER: Final = "baselines"
 SAMPLES_FOLDER: Final = "samples"
 CAPTIONS_FOLDER: Final = "captions"
 LOGS_FOLDER: Final = "logs"
+
+
+def is_fetched(path: str) -> bool:
+    """Whether a client may get the file with this path in a run's folder. Hidden files are unfinished."""
+    folders = "|".join((CHECKPOINTS_FOLDER, FROZEN_FOLDER, SAMPLES_FOLDER))
+    is_in_folder = re.fullmatch(f"({folders})/[A-Za-z0-9][A-Za-z0-9._-]{{0,199}}", path) is not None
+    return is_in_folder or path in (EVENTS_FILE, SIMULATION_FILE, MODULE_FILE)

@@ -13,6 +13,12 @@ PURPOSE, IN_USE, CANDIDATE, HAND_OUT = "purpose", "in-use", "candidate", "hand-o
 - CANDIDATE: score a model that may still be refused, and do not answer predictions with it.
 - HAND_OUT: answer predictions with the model, and do not score it.
 """
+AT_SITES = "at-sites"
+"""A further purpose: score the model on all examples that it has not seen, see `neurofed.transport.site_records`."""
+ON_REQUEST = "on-request"
+"""In the name of such a task if a user has asked for it, and no run."""
+STORED_MODEL = "stored-model"
+"""Entry of a task on request: as a hand-out, it needs the code that has trained its model."""
 COMPARED = "compared-model"
 """Entry of an evaluation: the model's number in a comparison, which begins with 0. It asks for paired sums."""
 ACCEPTED_ROUND = "accepted-round"

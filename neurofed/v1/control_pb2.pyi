@@ -1163,6 +1163,334 @@ class UnpinModelResponse(_message.Message):
 Global___UnpinModelResponse: _TypeAlias = UnpinModelResponse  # noqa: Y015
 
 @_typing.final
+class ScoreSitesRequest(_message.Message):
+    """ScoreSitesRequest asks for the scores of stored models at each site."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MODELS_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    TIMEOUT_S_FIELD_NUMBER: _builtins.int
+    data: _builtins.str
+    """data names the workers' local data; empty means those that the first model was trained on."""
+    timeout_s: _builtins.float
+    """timeout_s limits the wait for the end of a round, and then that for each model's scores, in seconds."""
+    @_builtins.property
+    def models(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """models name the models, as `RUN`, `RUN@best` or `RUN@ROUND`."""
+
+    def __init__(
+        self,
+        *,
+        models: _abc.Iterable[_builtins.str] | None = ...,
+        data: _builtins.str = ...,
+        timeout_s: _builtins.float = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "models", b"models", "timeout_s", b"timeout_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScoreSitesRequest: _TypeAlias = ScoreSitesRequest  # noqa: Y015
+
+@_typing.final
+class ScoreSitesResponse(_message.Message):
+    """ScoreSitesResponse has a row for each site."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    MODELS_FIELD_NUMBER: _builtins.int
+    SITES_FIELD_NUMBER: _builtins.int
+    TOTAL_FIELD_NUMBER: _builtins.int
+    data: _builtins.str
+    """data names the workers' local data."""
+    @_builtins.property
+    def models(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """models name the models, as `RUN@ROUND`."""
+
+    @_builtins.property
+    def sites(self) -> _containers.RepeatedCompositeFieldContainer[Global___SiteRow]:
+        """sites are sorted by name."""
+
+    @_builtins.property
+    def total(self) -> Global___SiteRow:
+        """total combines the sites that have scored all models on unseen examples. It is missing if there is none."""
+
+    def __init__(
+        self,
+        *,
+        data: _builtins.str = ...,
+        models: _abc.Iterable[_builtins.str] | None = ...,
+        sites: _abc.Iterable[Global___SiteRow] | None = ...,
+        total: Global___SiteRow | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["total", b"total"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "models", b"models", "sites", b"sites", "total", b"total"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScoreSitesResponse: _TypeAlias = ScoreSitesResponse  # noqa: Y015
+
+@_typing.final
+class SiteRow(_message.Message):
+    """SiteRow has the answers of one worker."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SITE_FIELD_NUMBER: _builtins.int
+    SCORES_FIELD_NUMBER: _builtins.int
+    site: _builtins.str
+    """site names the worker; `RELAY/WORKER` behind a relay."""
+    @_builtins.property
+    def scores(self) -> _containers.RepeatedCompositeFieldContainer[Global___SiteScore]:
+        """scores has an entry for each model."""
+
+    def __init__(
+        self,
+        *,
+        site: _builtins.str = ...,
+        scores: _abc.Iterable[Global___SiteScore] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["scores", b"scores", "site", b"site"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SiteRow: _TypeAlias = SiteRow  # noqa: Y015
+
+@_typing.final
+class SiteScore(_message.Message):
+    """SiteScore is the score of one model at one site. Measured."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class MetricsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.float
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.float = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    CAUSE_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    METRICS_FIELD_NUMBER: _builtins.int
+    INTERVAL_FIELD_NUMBER: _builtins.int
+    EXAMPLES_FIELD_NUMBER: _builtins.int
+    IS_AGREEMENT_FIELD_NUMBER: _builtins.int
+    HOLDS_BACK_FIELD_NUMBER: _builtins.int
+    WEAKEST_FIELD_NUMBER: _builtins.int
+    EXCHANGED_FIELD_NUMBER: _builtins.int
+    VERDICT_FIELD_NUMBER: _builtins.int
+    cause: _builtins.str
+    """cause says why there is no score. The other fields are then empty."""
+    name: _builtins.str
+    """name is that of the main score, such as `accuracy`."""
+    examples: _builtins.int
+    """examples is the number of scored examples; 0 if secure aggregation hides it."""
+    is_agreement: _builtins.bool
+    """is_agreement is true if a model was trained on the examples. The scores then only say how well it agrees with
+    the site's labels.
+    """
+    holds_back: _builtins.bool
+    """holds_back is true if the worker has left out examples, so that its answers do not reveal single labels."""
+    verdict: _builtins.str
+    """verdict compares the model with the first one on the same examples: `better`, `not-better` or `undecided`. It is
+    empty if there is no such comparison.
+    """
+    @_builtins.property
+    def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
+        """metrics are all scores by name."""
+
+    @_builtins.property
+    def interval(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
+        """interval has both ends of the main score's 95 % interval; empty if it is not known."""
+
+    @_builtins.property
+    def weakest(self) -> _containers.RepeatedCompositeFieldContainer[Global___WeakClass]:
+        """weakest has the classes with the lowest recall, if the worker tells its counts by class."""
+
+    @_builtins.property
+    def exchanged(self) -> Global___ExchangedClasses:
+        """exchanged is set if two classes seem exchanged."""
+
+    def __init__(
+        self,
+        *,
+        cause: _builtins.str = ...,
+        name: _builtins.str = ...,
+        metrics: _abc.Mapping[_builtins.str, _builtins.float] | None = ...,
+        interval: _abc.Iterable[_builtins.float] | None = ...,
+        examples: _builtins.int = ...,
+        is_agreement: _builtins.bool = ...,
+        holds_back: _builtins.bool = ...,
+        weakest: _abc.Iterable[Global___WeakClass] | None = ...,
+        exchanged: Global___ExchangedClasses | None = ...,
+        verdict: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["exchanged", b"exchanged"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "examples", b"examples", "exchanged", b"exchanged", "holds_back", b"holds_back", "interval", b"interval", "is_agreement", b"is_agreement", "metrics", b"metrics", "name", b"name", "verdict", b"verdict", "weakest", b"weakest"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SiteScore: _TypeAlias = SiteScore  # noqa: Y015
+
+@_typing.final
+class WeakClass(_message.Message):
+    """WeakClass is a class that a model often misses."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    EXAMPLES_FIELD_NUMBER: _builtins.int
+    RECALL_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """name is that of the class."""
+    examples: _builtins.int
+    """examples is the number of its examples."""
+    recall: _builtins.float
+    """recall is the fraction of them that is correct."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        examples: _builtins.int = ...,
+        recall: _builtins.float = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "name", b"name", "recall", b"recall"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WeakClass: _TypeAlias = WeakClass  # noqa: Y015
+
+@_typing.final
+class ExchangedClasses(_message.Message):
+    """ExchangedClasses means that a model takes most of a site's examples of two classes for the other one."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SITE_FIELD_NUMBER: _builtins.int
+    CLASSES_FIELD_NUMBER: _builtins.int
+    site: _builtins.str
+    """site is as in SiteRow."""
+    @_builtins.property
+    def classes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """classes are the two names; empty if the worker keeps the names of its classes."""
+
+    def __init__(
+        self,
+        *,
+        site: _builtins.str = ...,
+        classes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["classes", b"classes", "site", b"site"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExchangedClasses: _TypeAlias = ExchangedClasses  # noqa: Y015
+
+@_typing.final
+class FetchRunRequest(_message.Message):
+    """FetchRunRequest asks for the files of a run."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RUN_ID_FIELD_NUMBER: _builtins.int
+    run_id: _builtins.str
+    """run_id names the run."""
+    def __init__(
+        self,
+        *,
+        run_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["run_id", b"run_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FetchRunRequest: _TypeAlias = FetchRunRequest  # noqa: Y015
+
+@_typing.final
+class FetchRunResponse(_message.Message):
+    """FetchRunResponse continues the files of a run."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PIECE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def piece(self) -> Global___FilePiece:
+        """piece is the next piece."""
+
+    def __init__(
+        self,
+        *,
+        piece: Global___FilePiece | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["piece", b"piece"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["piece", b"piece"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FetchRunResponse: _TypeAlias = FetchRunResponse  # noqa: Y015
+
+@_typing.final
+class FilePiece(_message.Message):
+    """FilePiece is a piece of a file. The pieces of a file follow each other."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PATH_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    SHA256_FIELD_NUMBER: _builtins.int
+    FILES_FIELD_NUMBER: _builtins.int
+    path: _builtins.str
+    """path is the file's path in the run's folder."""
+    data: _builtins.bytes
+    """data is the next bytes."""
+    sha256: _builtins.str
+    """sha256 is the digest of the whole file. Only its last piece has it."""
+    files: _builtins.int
+    """files is the number of all files of the transfer."""
+    def __init__(
+        self,
+        *,
+        path: _builtins.str = ...,
+        data: _builtins.bytes = ...,
+        sha256: _builtins.str = ...,
+        files: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "files", b"files", "path", b"path", "sha256", b"sha256"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FilePiece: _TypeAlias = FilePiece  # noqa: Y015
+
+@_typing.final
 class InviteBoardRequest(_message.Message):
     """InviteBoardRequest asks for the invitation of a board."""
 

@@ -117,6 +117,16 @@ class ControlServiceStub:
                 request_serializer=neurofed_dot_v1_dot_control__pb2.UnpinModelRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_control__pb2.UnpinModelResponse.FromString,
                 _registered_method=True)
+        self.ScoreSites = channel.unary_unary(
+                '/neurofed.v1.ControlService/ScoreSites',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.ScoreSitesRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.ScoreSitesResponse.FromString,
+                _registered_method=True)
+        self.FetchRun = channel.unary_stream(
+                '/neurofed.v1.ControlService/FetchRun',
+                request_serializer=neurofed_dot_v1_dot_control__pb2.FetchRunRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_control__pb2.FetchRunResponse.FromString,
+                _registered_method=True)
 
 
 class ControlServiceServicer:
@@ -246,6 +256,21 @@ class ControlServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ScoreSites(self, request, context):
+        """ScoreSites lets the workers score stored models on their local data. No run and no deployed model changes. While
+        a run trains, the call waits for the end of its round. NOT_FOUND: there is no such run.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FetchRun(self, request, context):
+        """FetchRun streams the files of a run, with its models. NOT_FOUND: there is no such run.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ControlServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -328,6 +353,16 @@ def add_ControlServiceServicer_to_server(servicer, server):
                     servicer.UnpinModel,
                     request_deserializer=neurofed_dot_v1_dot_control__pb2.UnpinModelRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_control__pb2.UnpinModelResponse.SerializeToString,
+            ),
+            'ScoreSites': grpc.unary_unary_rpc_method_handler(
+                    servicer.ScoreSites,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.ScoreSitesRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.ScoreSitesResponse.SerializeToString,
+            ),
+            'FetchRun': grpc.unary_stream_rpc_method_handler(
+                    servicer.FetchRun,
+                    request_deserializer=neurofed_dot_v1_dot_control__pb2.FetchRunRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_control__pb2.FetchRunResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -765,6 +800,60 @@ class ControlService:
             '/neurofed.v1.ControlService/UnpinModel',
             neurofed_dot_v1_dot_control__pb2.UnpinModelRequest.SerializeToString,
             neurofed_dot_v1_dot_control__pb2.UnpinModelResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ScoreSites(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/neurofed.v1.ControlService/ScoreSites',
+            neurofed_dot_v1_dot_control__pb2.ScoreSitesRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.ScoreSitesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FetchRun(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/neurofed.v1.ControlService/FetchRun',
+            neurofed_dot_v1_dot_control__pb2.FetchRunRequest.SerializeToString,
+            neurofed_dot_v1_dot_control__pb2.FetchRunResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -86,6 +86,12 @@ class ControlServiceStub:
     """
     UnpinModel: _grpc.UnaryUnaryMultiCallable[_control_pb2.UnpinModelRequest, _control_pb2.UnpinModelResponse]
     """UnpinModel ends a pin. NOT_FOUND: there is no such pin."""
+    ScoreSites: _grpc.UnaryUnaryMultiCallable[_control_pb2.ScoreSitesRequest, _control_pb2.ScoreSitesResponse]
+    """ScoreSites lets the workers score stored models on their local data. No run and no deployed model changes. While
+    a run trains, the call waits for the end of its round. NOT_FOUND: there is no such run.
+    """
+    FetchRun: _grpc.UnaryStreamMultiCallable[_control_pb2.FetchRunRequest, _control_pb2.FetchRunResponse]
+    """FetchRun streams the files of a run, with its models. NOT_FOUND: there is no such run."""
 
 @_typing.type_check_only
 class ControlServiceAsyncStub(ControlServiceStub):
@@ -145,6 +151,12 @@ class ControlServiceAsyncStub(ControlServiceStub):
     """
     UnpinModel: _aio.UnaryUnaryMultiCallable[_control_pb2.UnpinModelRequest, _control_pb2.UnpinModelResponse]  # type: ignore[assignment]
     """UnpinModel ends a pin. NOT_FOUND: there is no such pin."""
+    ScoreSites: _aio.UnaryUnaryMultiCallable[_control_pb2.ScoreSitesRequest, _control_pb2.ScoreSitesResponse]  # type: ignore[assignment]
+    """ScoreSites lets the workers score stored models on their local data. No run and no deployed model changes. While
+    a run trains, the call waits for the end of its round. NOT_FOUND: there is no such run.
+    """
+    FetchRun: _aio.UnaryStreamMultiCallable[_control_pb2.FetchRunRequest, _control_pb2.FetchRunResponse]  # type: ignore[assignment]
+    """FetchRun streams the files of a run, with its models. NOT_FOUND: there is no such run."""
 
 class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
     """ControlService queues, lists, pauses and stops runs. The aggregator trains one run at a time, in the order of
@@ -297,5 +309,23 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_control_pb2.UnpinModelResponse, _abc.Awaitable[_control_pb2.UnpinModelResponse]]:
         """UnpinModel ends a pin. NOT_FOUND: there is no such pin."""
+
+    @_abc_1.abstractmethod
+    def ScoreSites(
+        self,
+        request: _control_pb2.ScoreSitesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.ScoreSitesResponse, _abc.Awaitable[_control_pb2.ScoreSitesResponse]]:
+        """ScoreSites lets the workers score stored models on their local data. No run and no deployed model changes. While
+        a run trains, the call waits for the end of its round. NOT_FOUND: there is no such run.
+        """
+
+    @_abc_1.abstractmethod
+    def FetchRun(
+        self,
+        request: _control_pb2.FetchRunRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_control_pb2.FetchRunResponse], _abc.AsyncIterator[_control_pb2.FetchRunResponse]]:
+        """FetchRun streams the files of a run, with its models. NOT_FOUND: there is no such run."""
 
 def add_ControlServiceServicer_to_server(servicer: ControlServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

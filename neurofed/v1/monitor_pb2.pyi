@@ -66,6 +66,52 @@ WORKER_STATE_FAILED: WorkerState.ValueType  # 7
 Global___WorkerState: _TypeAlias = WorkerState  # noqa: Y015
 
 @_typing.final
+class FetchRunLogRequest(_message.Message):
+    """FetchRunLogRequest asks for the event log of a run."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RUN_ID_FIELD_NUMBER: _builtins.int
+    run_id: _builtins.str
+    """run_id names the run."""
+    def __init__(
+        self,
+        *,
+        run_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["run_id", b"run_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FetchRunLogRequest: _TypeAlias = FetchRunLogRequest  # noqa: Y015
+
+@_typing.final
+class FetchRunLogResponse(_message.Message):
+    """FetchRunLogResponse continues the files of a run."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PIECE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def piece(self) -> _control_pb2.FilePiece:
+        """piece is the next piece."""
+
+    def __init__(
+        self,
+        *,
+        piece: _control_pb2.FilePiece | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["piece", b"piece"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["piece", b"piece"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FetchRunLogResponse: _TypeAlias = FetchRunLogResponse  # noqa: Y015
+
+@_typing.final
 class GetVersionRequest(_message.Message):
     """GetVersionRequest asks for the aggregator's version."""
 
@@ -503,6 +549,7 @@ class Event(_message.Message):
     EXAMPLES_CHANGED_FIELD_NUMBER: _builtins.int
     REPLACEMENT_CHECKED_FIELD_NUMBER: _builtins.int
     PREDICTIONS_COUNTED_FIELD_NUMBER: _builtins.int
+    LABELS_CHECKED_FIELD_NUMBER: _builtins.int
     seq: _builtins.int
     """seq is the number of the event, from 1 without gaps."""
     time_unix_s: _builtins.float
@@ -683,6 +730,10 @@ class Event(_message.Message):
     def predictions_counted(self) -> Global___PredictionsCounted:
         """predictions_counted gives the energy of a prediction of the run's model."""
 
+    @_builtins.property
+    def labels_checked(self) -> Global___LabelsChecked:
+        """labels_checked names the sites whose labels contradict the run's model."""
+
     def __init__(
         self,
         *,
@@ -732,12 +783,13 @@ class Event(_message.Message):
         examples_changed: Global___ExamplesChanged | None = ...,
         replacement_checked: Global___ReplacementChecked | None = ...,
         predictions_counted: Global___PredictionsCounted | None = ...,
+        labels_checked: Global___LabelsChecked | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "predictions_counted", b"predictions_counted", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "labels_checked", b"labels_checked", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "predictions_counted", b"predictions_counted", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "predictions_counted", b"predictions_counted", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["baseline_evaluated", b"baseline_evaluated", "baselines_planned", b"baselines_planned", "burst_started", b"burst_started", "checkpoint_skipped", b"checkpoint_skipped", "checkpoint_written", b"checkpoint_written", "data_agreed", b"data_agreed", "examples_changed", b"examples_changed", "frozen_file_pinned", b"frozen_file_pinned", "frozen_file_requested", b"frozen_file_requested", "frozen_file_sent", b"frozen_file_sent", "hand_over_planned", b"hand_over_planned", "labels_checked", b"labels_checked", "model_chosen", b"model_chosen", "model_evaluated", b"model_evaluated", "models_compared", b"models_compared", "pause_requested", b"pause_requested", "payload", b"payload", "predictions_counted", b"predictions_counted", "refit_cost_received", b"refit_cost_received", "replacement_checked", b"replacement_checked", "result_received", b"result_received", "result_rejected", b"result_rejected", "round_aggregated", b"round_aggregated", "round_started", b"round_started", "run_finished", b"run_finished", "run_noted", b"run_noted", "run_paused", b"run_paused", "run_planned", b"run_planned", "run_resumed", b"run_resumed", "run_started", b"run_started", "run_submitted", b"run_submitted", "run_upgraded", b"run_upgraded", "samples_published", b"samples_published", "scores_received", b"scores_received", "seq", b"seq", "sums_finished", b"sums_finished", "task_failed", b"task_failed", "task_progress", b"task_progress", "task_sent", b"task_sent", "task_withdrawn", b"task_withdrawn", "time_unix_s", b"time_unix_s", "transfer_progress", b"transfer_progress", "worker_drained", b"worker_drained", "worker_joined", b"worker_joined", "worker_lost", b"worker_lost", "worker_quarantined", b"worker_quarantined", "workers_awaited", b"workers_awaited", "workers_refused", b"workers_refused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "workers_refused", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded", "examples_changed", "replacement_checked", "predictions_counted"]  # noqa: Y015
+    _WhichOneofReturnType_payload: _TypeAlias = _typing.Literal["run_submitted", "workers_awaited", "run_started", "worker_joined", "worker_lost", "round_started", "task_sent", "task_progress", "result_received", "result_rejected", "task_failed", "round_aggregated", "model_evaluated", "checkpoint_written", "run_finished", "checkpoint_skipped", "pause_requested", "run_paused", "run_resumed", "worker_quarantined", "task_withdrawn", "worker_drained", "workers_refused", "samples_published", "scores_received", "data_agreed", "run_noted", "burst_started", "model_chosen", "baselines_planned", "baseline_evaluated", "frozen_file_pinned", "frozen_file_sent", "frozen_file_requested", "hand_over_planned", "run_planned", "sums_finished", "models_compared", "refit_cost_received", "transfer_progress", "run_upgraded", "examples_changed", "replacement_checked", "predictions_counted", "labels_checked"]  # noqa: Y015
     _WhichOneofArgType_payload: _TypeAlias = _typing.Literal["payload", b"payload"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_payload) -> _WhichOneofReturnType_payload | None: ...
 
@@ -2589,9 +2641,42 @@ class WorkerDrained(_message.Message):
 Global___WorkerDrained: _TypeAlias = WorkerDrained  # noqa: Y015
 
 @_typing.final
+class LabelsChecked(_message.Message):
+    """LabelsChecked means that the workers have compared their labels with the answers of the run's model."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROUND_FIELD_NUMBER: _builtins.int
+    SITES_FIELD_NUMBER: _builtins.int
+    EXCHANGED_FIELD_NUMBER: _builtins.int
+    round: _builtins.int
+    """round is the round of the model."""
+    sites: _builtins.int
+    """sites is the number of sites that have answered."""
+    @_builtins.property
+    def exchanged(self) -> _containers.RepeatedCompositeFieldContainer[_control_pb2.ExchangedClasses]:
+        """exchanged has the sites at which two classes seem exchanged."""
+
+    def __init__(
+        self,
+        *,
+        round: _builtins.int = ...,
+        sites: _builtins.int = ...,
+        exchanged: _abc.Iterable[_control_pb2.ExchangedClasses] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["exchanged", b"exchanged", "round", b"round", "sites", b"sites"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LabelsChecked: _TypeAlias = LabelsChecked  # noqa: Y015
+
+@_typing.final
 class PredictionsCounted(_message.Message):
-    """PredictionsCounted is the mean forward pass of a model in evaluation mode, on the aggregator's test examples. The
-    fields from additions on are those of neuro_engine.cost.operation_energy.OperationEnergy.
+    """PredictionsCounted is the mean forward pass of a model in evaluation mode, on the aggregator's test examples, or else
+    on those of the workers. The fields from additions on are those of
+    neuro_engine.cost.operation_energy.OperationEnergy.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -3161,6 +3246,7 @@ class Snapshot(_message.Message):
     NOTES_FIELD_NUMBER: _builtins.int
     SAMPLES_FIELD_NUMBER: _builtins.int
     PREDICTIONS_FIELD_NUMBER: _builtins.int
+    LABELS_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     UNTIL_EXAMPLES_FIELD_NUMBER: _builtins.int
     UNDONE_FIELD_NUMBER: _builtins.int
@@ -3301,6 +3387,10 @@ class Snapshot(_message.Message):
         """predictions has the newest count of a model's predictions."""
 
     @_builtins.property
+    def labels(self) -> Global___LabelsChecked:
+        """labels has the newest comparison of the sites' labels with a model."""
+
+    @_builtins.property
     def data(self) -> Global___DataAgreed:
         """data describes the private data on which the workers train, if the run uses them."""
 
@@ -3427,6 +3517,7 @@ class Snapshot(_message.Message):
         notes: _abc.Iterable[_builtins.str] | None = ...,
         samples: Global___SamplesPublished | None = ...,
         predictions: Global___PredictionsCounted | None = ...,
+        labels: Global___LabelsChecked | None = ...,
         data: Global___DataAgreed | None = ...,
         until_examples: _builtins.int = ...,
         undone: _abc.Iterable[Global___RoundView] | None = ...,
@@ -3475,9 +3566,9 @@ class Snapshot(_message.Message):
         is_guest: _builtins.bool = ...,
         comparison_bytes: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "plan", b"plan", "predictions", b"predictions", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "labels", b"labels", "plan", b"plan", "predictions", b"predictions", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison_bytes", b"comparison_bytes", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "is_guest", b"is_guest", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "predictions", b"predictions", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison_bytes", b"comparison_bytes", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "is_guest", b"is_guest", "labels", b"labels", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "predictions", b"predictions", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

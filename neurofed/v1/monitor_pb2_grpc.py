@@ -55,6 +55,11 @@ class MonitorServiceStub:
                 request_serializer=neurofed_dot_v1_dot_monitor__pb2.GetVersionRequest.SerializeToString,
                 response_deserializer=neurofed_dot_v1_dot_monitor__pb2.GetVersionResponse.FromString,
                 _registered_method=True)
+        self.FetchRunLog = channel.unary_stream(
+                '/neurofed.v1.MonitorService/FetchRunLog',
+                request_serializer=neurofed_dot_v1_dot_monitor__pb2.FetchRunLogRequest.SerializeToString,
+                response_deserializer=neurofed_dot_v1_dot_monitor__pb2.FetchRunLogResponse.FromString,
+                _registered_method=True)
 
 
 class MonitorServiceServicer:
@@ -90,6 +95,14 @@ class MonitorServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FetchRunLog(self, request, context):
+        """FetchRunLog streams the files from which a run's report is made. They contain no model. NOT_FOUND: there is no such
+        run.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MonitorServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -112,6 +125,11 @@ def add_MonitorServiceServicer_to_server(servicer, server):
                     servicer.GetVersion,
                     request_deserializer=neurofed_dot_v1_dot_monitor__pb2.GetVersionRequest.FromString,
                     response_serializer=neurofed_dot_v1_dot_monitor__pb2.GetVersionResponse.SerializeToString,
+            ),
+            'FetchRunLog': grpc.unary_stream_rpc_method_handler(
+                    servicer.FetchRunLog,
+                    request_deserializer=neurofed_dot_v1_dot_monitor__pb2.FetchRunLogRequest.FromString,
+                    response_serializer=neurofed_dot_v1_dot_monitor__pb2.FetchRunLogResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -223,6 +241,33 @@ class MonitorService:
             '/neurofed.v1.MonitorService/GetVersion',
             neurofed_dot_v1_dot_monitor__pb2.GetVersionRequest.SerializeToString,
             neurofed_dot_v1_dot_monitor__pb2.GetVersionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FetchRunLog(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/neurofed.v1.MonitorService/FetchRunLog',
+            neurofed_dot_v1_dot_monitor__pb2.FetchRunLogRequest.SerializeToString,
+            neurofed_dot_v1_dot_monitor__pb2.FetchRunLogResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -43,6 +43,10 @@ class MonitorServiceStub:
     """ListWorkers lists the workers that have joined."""
     GetVersion: _grpc.UnaryUnaryMultiCallable[_monitor_pb2.GetVersionRequest, _monitor_pb2.GetVersionResponse]
     """GetVersion returns the aggregator's version. A command asks before its first other call."""
+    FetchRunLog: _grpc.UnaryStreamMultiCallable[_monitor_pb2.FetchRunLogRequest, _monitor_pb2.FetchRunLogResponse]
+    """FetchRunLog streams the files from which a run's report is made. They contain no model. NOT_FOUND: there is no such
+    run.
+    """
 
 @_typing.type_check_only
 class MonitorServiceAsyncStub(MonitorServiceStub):
@@ -59,6 +63,10 @@ class MonitorServiceAsyncStub(MonitorServiceStub):
     """ListWorkers lists the workers that have joined."""
     GetVersion: _aio.UnaryUnaryMultiCallable[_monitor_pb2.GetVersionRequest, _monitor_pb2.GetVersionResponse]  # type: ignore[assignment]
     """GetVersion returns the aggregator's version. A command asks before its first other call."""
+    FetchRunLog: _aio.UnaryStreamMultiCallable[_monitor_pb2.FetchRunLogRequest, _monitor_pb2.FetchRunLogResponse]  # type: ignore[assignment]
+    """FetchRunLog streams the files from which a run's report is made. They contain no model. NOT_FOUND: there is no such
+    run.
+    """
 
 class MonitorServiceServicer(metaclass=_abc_1.ABCMeta):
     """MonitorService shows workers, runs and their events."""
@@ -96,5 +104,15 @@ class MonitorServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_monitor_pb2.GetVersionResponse, _abc.Awaitable[_monitor_pb2.GetVersionResponse]]:
         """GetVersion returns the aggregator's version. A command asks before its first other call."""
+
+    @_abc_1.abstractmethod
+    def FetchRunLog(
+        self,
+        request: _monitor_pb2.FetchRunLogRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_monitor_pb2.FetchRunLogResponse], _abc.AsyncIterator[_monitor_pb2.FetchRunLogResponse]]:
+        """FetchRunLog streams the files from which a run's report is made. They contain no model. NOT_FOUND: there is no such
+        run.
+        """
 
 def add_MonitorServiceServicer_to_server(servicer: MonitorServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

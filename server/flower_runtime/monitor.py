@@ -7,6 +7,7 @@ import contextlib
 import logging
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 from typing import NoReturn
 
 import grpc
@@ -15,7 +16,7 @@ from neurofed.errors import RunNotFoundError, RunStateError
 from neurofed.events.summary import energy_j
 from neurofed.link import channels
 from neurofed.security.options import Security
-from neurofed.v1.control_pb2 import RunEntry, RunSpec
+from neurofed.v1.control_pb2 import RunEntry, RunSpec, ScoreSitesRequest
 from server.access import AggregatorPorts
 from server.fleet.service import FleetService
 from server.runs.index import make_entry
@@ -66,6 +67,12 @@ class _SingleRunSource:
 
     def choose_model(self, run_id: str, pinned_round: int | None = None) -> NoReturn:
         self.list_models_in_use()
+
+    def score_sites(self, request: ScoreSitesRequest) -> NoReturn:
+        raise RunStateError("a run on Flower's engines cannot score stored models; ask a `neurofed server`")
+
+    def find_folder(self, run_id: str) -> Path:
+        return self.get(run_id).folder
 
     def unpin_model(self, name: str) -> NoReturn:
         self.list_models_in_use()

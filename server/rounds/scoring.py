@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from flwr.app import ConfigRecord
+from flwr.app import ConfigRecord, RecordDict
 from flwr.serverapp import Grid
 from google.protobuf.message import Message as Payload
 
@@ -78,6 +78,16 @@ class Scorer:
         """Let the workers score any model on their held-out examples of a round."""
         config = {**self._create_config(round_number, model), PURPOSE: purpose, MODEL_ROUND: model.round_number}
         return self._strategy.score_at_workers(round_number, model.arrays, config, self._grid)
+
+    def ask_workers(
+        self, round_number: int, model: GlobalModel, purpose: str, entries: Mapping[str, Any]
+    ) -> list[tuple[str, RecordDict]]:
+        """As `score_at_workers`, but it returns the name and the reply of each worker that has answered."""
+        if not self._strategy.workers_evaluate:
+            return []
+        config = {**self._create_config(round_number, model), PURPOSE: purpose, MODEL_ROUND: model.round_number}
+        replies = self._strategy.send_model(round_number, model.arrays, {**config, **entries}, self._grid)
+        return [(self.name_worker(one.metadata.src_node_id), one.content) for one in replies if not one.has_error()]
 
     def score_foreign_model(self, round_number: int, model: GlobalModel, config: Mapping[str, Any]) -> NodeScores:
         """As `score_at_workers`, for the model of another run. `config` describes its network."""

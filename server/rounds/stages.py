@@ -86,3 +86,29 @@ class Stage:
     def finish_at_stop(self, model: GlobalModel) -> GlobalModel:
         """A user has stopped the run while this model was unfinished. The stage may return a finished one."""
         return model
+
+
+class KeptModelStage(Stage):
+    """Looks at the model that the run keeps at the end of each cycle, and changes nothing."""
+
+    def __init__(self, context: StageContext) -> None:
+        self._context = context
+        self._last_model: GlobalModel | None = None
+
+    def examine(self, model: GlobalModel, round_number: int) -> None:
+        """The run keeps this model after this round. Today's code has trained it."""
+        raise NotImplementedError
+
+    def start_at(self, checkpoint: Checkpoint) -> None:
+        if checkpoint.round_number >= self._context.plan.rounds:
+            self._last_model = self._context.restore_model(checkpoint)
+
+    def after_decision(self, current: Round) -> None:
+        if current.ends_run:  # its checkpoint and its scores come first
+            self._last_model = current.kept
+        elif current.ends_cycle and current.kept.is_finished and not current.kept.other_code:
+            self.examine(current.kept, current.number)
+
+    def after_last_round(self, round_number: int) -> None:
+        if self._last_model is not None and not self._last_model.other_code:
+            self.examine(self._last_model, round_number)

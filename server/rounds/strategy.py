@@ -340,7 +340,15 @@ class RuleStrategy(Strategy):
     def score_at_workers(
         self, round_number: int, arrays: ArrayRecord, config: Mapping[str, Any], grid: Grid, *, is_foreign: bool = False
     ) -> dict[int, WorkerScores]:
-        """Let the workers of the round score a model, which is sent without a codec. Returns the scores by node.
+        """The scores in the replies of `send_model`, by node."""
+        return self._read_scores(
+            round_number, self.send_model(round_number, arrays, config, grid, is_foreign=is_foreign)
+        )
+
+    def send_model(
+        self, round_number: int, arrays: ArrayRecord, config: Mapping[str, Any], grid: Grid, *, is_foreign: bool = False
+    ) -> Iterable[Message]:
+        """Let the workers of the round evaluate a model, which is sent without a codec.
 
         A foreign model is another run's, so it has none of this run's frozen layers.
         """
@@ -349,7 +357,7 @@ class RuleStrategy(Strategy):
         content = TaskContent(task_round, {**config, **entries}, {}, arrays)
         nodes = frozenset(self._assigner.assigned_nodes) or None  # all, if this process has trained no round
         tasks = self._assigner.create_evaluation_tasks(content, grid, round_number, nodes)
-        return self._read_scores(round_number, grid.send_and_receive(tasks, timeout=self._policy.timeout_s))
+        return grid.send_and_receive(tasks, timeout=self._policy.timeout_s)
 
     def _read_scores(self, round_number: int, replies: Iterable[Message]) -> dict[int, WorkerScores]:
         found = {}

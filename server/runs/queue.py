@@ -28,12 +28,22 @@ from neurofed.events.log import read_events
 from neurofed.events.summary import is_over, one_line, run_state_name
 from neurofed.options import spec
 from neurofed.options.compatibility import RunSetup
+from neurofed.options.model_choice import split_model_choice
 from neurofed.options.standing import format_wait_condition, is_standing
 from neurofed.report.decision import describe_refused_model
 from neurofed.storage.folders import reserve_run_id
 from neurofed.storage.run_folder import EVENTS_FILE
+from neurofed.transport.site_records import DEFAULT_TIMEOUT_S, MAX_MODELS
 from neurofed.v1 import monitor_pb2
-from neurofed.v1.control_pb2 import Announcement, ModelInUse, RunEntry, RunSpec, RunState
+from neurofed.v1.control_pb2 import (
+    Announcement,
+    ModelInUse,
+    RunEntry,
+    RunSpec,
+    RunState,
+    ScoreSitesRequest,
+    ScoreSitesResponse,
+)
 from server.fleet.service import FleetService
 from server.models.initial import store_model_file
 from server.models.usage import open_checkpoints, require_unused
@@ -49,6 +59,8 @@ from server.runs.ownership import borrow_folder, is_guest_run
 from server.runs.run import Run
 from server.runs.shown_models import ShownModels
 from server.runs.submission import prepare_submission
+from server.sites.models import load_models
+from server.sites.requests import SiteRequests
 
 _LOG = logging.getLogger(__name__)
 _INDEXED_EVENTS = frozenset(
@@ -113,6 +125,7 @@ class RunManager:
             self._gone.add((entry for entry in self._store.missing if entry.run_id in deleted), is_deleted=True)
             self._gone.add((entry for entry in self._store.missing if entry.run_id not in deleted), is_deleted=False)
         self._distributor = ModelDistributor(folder, fleet, self._in_use, self._find_open_snapshot)
+        self._site_requests = SiteRequests(fleet, self._wake)
         self._thread = threading.Thread(target=self._train_queued_runs, name="runs", daemon=True)
 
     def start(self) -> None:
@@ -310,6 +323,19 @@ class RunManager:
         with self._changed:
             self._changed.notify_all()
 
+    def score_sites(self, request: ScoreSitesRequest) -> ScoreSitesResponse:
+        """Wait until the workers have scored stored models. Errors are those of `load_models` and `SiteRequests`."""
+        choices = map(split_model_choice, request.models[: MAX_MODELS + 1])
+        models, data = load_models([(self.find_folder(run_id), choice) for run_id, choice in choices], request.data)
+        return self._site_requests.score(models, data, request.timeout_s or DEFAULT_TIMEOUT_S)
+
+    def find_folder(self, run_id: str) -> Path:
+        """The folder of a run, whose log is not read. Raises `RunNotFoundError` if there is no such run."""
+        if all(row.entry.run_id != run_id for row in self._store.rows()):
+            raise RunNotFoundError(f"no run named {run_id[:80]!r}; see `neurofed runs`")
+        self._require_folder(run_id)
+        return self._folder / run_id
+
     def list_models_in_use(self) -> list[ModelInUse]:
         """The model in use for each data name."""
         return self._in_use.entries()
@@ -368,11 +394,16 @@ class RunManager:
                     self._finish_untrained(run)
         if self._thread.is_alive():
             self._thread.join()
+        self._site_requests.answer(lambda: False)
         for run in self._runs.values():
             run.log.close()
         self._store.close()
 
     # -- inside
+
+    def _wake(self) -> None:
+        with self._changed:
+            self._changed.notify_all()
 
     def _open(self, run_id: str) -> Run:
         """Open a run for writing, and update its entry in the list with each event."""
@@ -400,6 +431,7 @@ class RunManager:
 
         run.find_rival = lambda model_round: self._in_use.find_rival(run.recent_snapshot, model_round)
         run.name_deployed = lambda: self._in_use.name_model(run.recent_snapshot.spec.data)
+        run.lend_workers = self._site_requests.answer
         run.log.subscribe(index)
         run.take_over()
         return run
@@ -459,8 +491,11 @@ class RunManager:
 
     def _await_next_run(self) -> tuple[Run, int] | None:
         """Wait for the first run in the queue, and return it with its number; None if the queue is closed."""
-        with self._changed:
-            while not self._closing:
+        while not self._closing:
+            self._site_requests.answer(lambda: not self._closing)  # without the lock, because it takes long
+            with self._changed:
+                if self._closing:
+                    break
                 if found := self._find_next_run():
                     self._training = found[0]
                     return found
@@ -489,7 +524,8 @@ class RunManager:
         for run_id in self.shown.expire():
             open_checkpoints(self._folder / run_id).delete_unused()
         due_s = [left_s for run in waiting if (left_s := run.count_down()) > 0]
-        self._changed.wait(min([_POLL_S, *due_s]))
+        if not self._site_requests.is_waiting:
+            self._changed.wait(min([_POLL_S, *due_s]))
 
 
 def _describe_event(event: monitor_pb2.Event) -> str:

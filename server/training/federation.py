@@ -37,6 +37,7 @@ from server.rounds.loop import RoundLoop
 from server.rounds.scoring import Scorer
 from server.rounds.stages import Stage, StageContext
 from server.rounds.strategy import RuleStrategy
+from server.sites.stage import SiteCheck
 from server.sums.head_refit import HeadRefit
 from server.sums.steps import SumsRunner
 from server.training.class_balance import ClassBalance
@@ -44,6 +45,7 @@ from server.training.preparation import PreparedRun
 from server.training.services import AppServices, format_run_path
 from server.training.strategy import create_strategy
 from workloads import registry
+from workloads.prediction.operation_counts import predicts_in_one_pass
 from workloads.task import AnyTask
 from workloads.trained_code import find_other_digest, get_training_digest
 from workloads.training import device
@@ -127,6 +129,8 @@ def create_loop(prepared: PreparedRun, federation: Federation, plan: RunPlan, or
         name_deployed=services.name_deployed,
     )
     stages.append(PredictionCost(context, prepared.task, network, services.read_snapshot))
+    if run.data and predicts_in_one_pass(prepared.task):
+        stages.append(SiteCheck(context, prepared.task.classes, services.read_snapshot))
     stages.append(deployment)
     save = partial(_save_checkpoint, run=run, services=services)
     return RoundLoop(context, config, strategy, grid, save, stages, services.between_rounds, origin.state)

@@ -25,11 +25,12 @@ from neurofed.options.spec import DEFAULT_PORT
 from neurofed.report.data import headline
 from neurofed.report.in_use import model_entry_to_dict, model_in_use_to_dict
 from neurofed.report.invitations import invitation_to_dict
+from neurofed.report.sites import format_site_table, summarize_sites
 from neurofed.report.step import summarize_step
 from neurofed.security.identity import Role
 from neurofed.storage.run_folder import SAMPLES_FOLDER
 from neurofed.system.commands import adapt_commands, add_connection
-from neurofed.v1.control_pb2 import InviteBoardResponse
+from neurofed.v1.control_pb2 import InviteBoardResponse, ScoreSitesRequest
 from neurofed.web.repeats import AnswerRepeats
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
 from server.boards.invitation import BoardInviter, find_name_problem
@@ -56,6 +57,8 @@ from server.web.uploads import UploadPredictor
 STATIC: Final = Path(__file__).with_name("static")
 MAX_VIEWERS: Final = 256
 _MAX_SPEC_BYTES: Final = 16_384
+_SITES_TIMEOUT_S: Final = 280.0
+"""The page waits 900 s: for the end of a round, and for two models."""
 _REJOIN_S: Final = 30.0
 """After this time, the workers have joined a restarted aggregator again."""
 _LOCAL_INVITER: Final = BoardInviter(f"127.0.0.1:{DEFAULT_PORT}")
@@ -96,6 +99,7 @@ def build_app(
         Route("/api/runs/{run_id}/models", handlers.list_models),
         Route("/api/runs/{run_id}/use", handlers.choose_model, methods=["POST"]),
         Route("/api/runs/{run_id}/predict", handlers.predict, methods=["POST"]),
+        Route("/api/runs/{run_id}/sites", handlers.score_sites, methods=["POST"]),
         Route("/api/runs/{run_id}/delete", handlers.delete, methods=["POST"]),
         Route("/api/models/unpin", handlers.unpin_model, methods=["POST"]),
         Route("/api/runs/{run_id}/{action:str}", handlers.control, methods=["POST"]),
@@ -306,6 +310,14 @@ class _Handlers:
         """The answer of a run's current model for an uploaded file."""
         feed = await self._feeds.get(request.path_params["run_id"])
         return await self._uploads.answer(request, feed.run.folder)
+
+    async def score_sites(self, request: Request) -> Response:
+        """The scores of a run's current model at each site, after those of the run `other`."""
+        models = filter(None, (request.query_params.get("other"), request.path_params["run_id"]))
+        asked = ScoreSitesRequest(models=models, data=request.query_params.get("data", ""), timeout_s=_SITES_TIMEOUT_S)
+        summary = summarize_sites(await asyncio.to_thread(self._runs.score_sites, asked))
+        titles, rows = format_site_table(summary)
+        return JSONResponse({**summary, "titles": titles, "rows": rows})
 
     async def list_models(self, request: Request) -> Response:
         """The stored models of a run."""

@@ -4,24 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
-from flwr.app import Context, Message, MetricRecord, RecordDict
+from flwr.app import ConfigRecord, Context, Message, MetricRecord, RecordDict
 
 from neurofed import metrics
 from neurofed.options.compatibility import is_masked
+from neurofed.scoring.best import choose_score
 from neurofed.scoring.scores import Evaluation
 from neurofed.transport.record_names import (
+    AT_SITES,
     CANDIDATE,
     HAND_OUT,
     IN_USE,
     METRICS,
 )
+from neurofed.transport.site_records import CAUSE, SITE
 from worker.continual.burst_scores import find_new_labels, find_old_examples, score_groups, score_new_labels
 from worker.handlers.messages import read_inputs
+from worker.handlers.site_scores import score_site
 from worker.handlers.trainers import PERSONAL, ModelCallback, Trainers, pass_on_model
 from worker.privacy.disclosure import (
-    CLASS_COUNTS,
     disclose_scores,
+    tells_counts,
 )
 from worker.task import (
     RoundState,
@@ -41,28 +46,37 @@ def evaluate(trainers: Trainers, on_model: ModelCallback, message: Message, cont
     state = RoundState(context, message, task)
     arrays = {**load_constants(config), **arrays}
     personal = state.load(PERSONAL) if trainer.initial_personal else {}
-    if task.purpose != CANDIDATE:
+    if task.purpose not in (CANDIDATE, AT_SITES):
         pass_on_model(on_model, state, task, trainer, arrays, personal)
     if task.purpose == HAND_OUT:
         return Message(RecordDict({METRICS: MetricRecord({metrics.NUM_EXAMPLES: 0})}), reply_to=message)
 
     score = partial(trainer.evaluate, arrays, personal)
+    if task.purpose == AT_SITES:
+        answer: dict[str, Any] = {CAUSE: "it has not trained the personal layers of this model"}
+        if personal or not trainer.initial_personal:
+            folder = trainers.open_folder(task.data, context.node_config)
+            answer = score_site(trainer, score, folder, task, state, context.node_config)
+        return Message(RecordDict({SITE: ConfigRecord(answer)}), reply_to=message)
+
     paired = {}
     if task.data:
         own_data = trainers.use_own_data(trainer, task, context, state, task.evaluated_round)
         held_out = 0 if own_data.only_chooses and task.compared_model is None else len(own_data.test)
         scores = score() if held_out else Evaluation({})
         if task.compared_model is not None and scores:
-            paired = pair_scores(trainer.run, own_data, scores, task.compared_model, state)
+            if not is_masked(trainer.run):
+                name = choose_score(
+                    trainer.run, {**scores, **({metrics.BALANCED_ACCURACY: 0} if scores.scores else {})}
+                )
+                paired = pair_scores(name, own_data, scores, task.compared_model, state.store, state.run_id)
             scores.update({metrics.KNOWN_GROUPS: 1.0} if own_data.only_chooses else {})
         _add_cycle_scores(scores, score, trainer, task, state, own_data)
     else:  # only Flower's strategies ask for this
         with trainer.task.use_test_partition(task.partition, task.partitions) as held_out:
             scores = score() if held_out else Evaluation({})
 
-    confusion = scores.scores.confusion if scores.scores else None
-    fits = confusion is not None and trainer.task.classes in ((), confusion.classes)  # a network can have more outputs
-    by_class = fits and context.node_config.get(CLASS_COUNTS) is True
+    by_class = tells_counts(context.node_config, scores, trainer.task.classes)
     table = disclose_scores(trainer.run, scores, held_out, by_class=by_class)
     return Message(RecordDict({METRICS: MetricRecord({**table, **paired})}), reply_to=message)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from neurofed import metrics
@@ -65,6 +65,12 @@ def trusts_aggregator(node_config: Mapping[str, object]) -> bool:
 def tells_classes(node_config: Mapping[str, object]) -> bool:
     """Whether the worker's owner lets the aggregator learn the class names, as with `--data-tells classes`."""
     return node_config.get(CLASS_NAMES) is True or node_config.get(CLASS_COUNTS) is True
+
+
+def tells_counts(node_config: Mapping[str, object], evaluation: Evaluation, classes: Sequence[str]) -> bool:
+    """Whether the aggregator gets the confusion matrix. That of a network with more outputs than classes stays."""
+    confusion = evaluation.scores.confusion if evaluation.scores else None
+    return confusion is not None and classes in ((), confusion.classes) and node_config.get(CLASS_COUNTS) is True
 
 
 def require_masked_sums(threshold: int, config: Mapping[str, object], *, trusts: bool = False) -> None:

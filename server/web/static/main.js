@@ -20,6 +20,7 @@ import { get, SHORT_MS } from "./shared/requests.js";
 import { drawConnection, isOperator, keepCurrent, refresh } from "./shared/session.js";
 import { offerThemes, toast } from "./shared/shell.js";
 import { drawChanges } from "./settings.js";
+import { drawSites } from "./sites.js";
 import { offerStart } from "./start.js";
 import { finished, Fleet, RunState } from "./state.js";
 import { bindUnits, drawSummary } from "./summary.js";
@@ -58,6 +59,7 @@ function drawRun() {
   drawCurves(state);
   drawTotals(state);
   drawClasses(run);
+  drawSites(run, done.length > 0, runs, fleet.boards);
   drawStep(run);
   if (at("chip").open) drawCosts(state);
   drawSamples(run);
