@@ -79,6 +79,10 @@ def test_a_model_is_pinned_and_released_on_the_page(look: Look, tmp_path: Path, 
         page.get_by_role("button", name="Use", exact=True).click()
         cell.filter(has_text=f"{run}@1").wait_for()
         check_answers(viewer, tmp_path)
+        page.get_by_role("button", name="Score the model").click()
+        page.locator("#sites tr", has_text="gate").filter(has_text=re.compile(r"(accuracy|agreement) \d")).wait_for()
+        page.locator("#sites-panel").screenshot(path=pictures / "sites.png")
+        assert viewer.locator("#sites-panel").is_hidden()
         for width in (1280, 390):
             page.set_viewport_size({"width": width, "height": 900})
             wait_until(page, lambda: page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "it to fit")

@@ -10,7 +10,6 @@ from flwr.app import ConfigRecord, Context, Message, MetricRecord, RecordDict
 
 from neurofed import metrics
 from neurofed.options.compatibility import is_masked
-from neurofed.scoring.best import choose_score
 from neurofed.scoring.scores import Evaluation
 from neurofed.transport.record_names import (
     AT_SITES,
@@ -65,11 +64,7 @@ def evaluate(trainers: Trainers, on_model: ModelCallback, message: Message, cont
         held_out = 0 if own_data.only_chooses and task.compared_model is None else len(own_data.test)
         scores = score() if held_out else Evaluation({})
         if task.compared_model is not None and scores:
-            if not is_masked(trainer.run):
-                name = choose_score(
-                    trainer.run, {**scores, **({metrics.BALANCED_ACCURACY: 0} if scores.scores else {})}
-                )
-                paired = pair_scores(name, own_data, scores, task.compared_model, state.store, state.run_id)
+            paired = pair_scores(trainer.run, own_data, scores, task.compared_model, state.store, state.run_id)
             scores.update({metrics.KNOWN_GROUPS: 1.0} if own_data.only_chooses else {})
         _add_cycle_scores(scores, score, trainer, task, state, own_data)
     else:  # only Flower's strategies ask for this

@@ -85,8 +85,8 @@ def score_site(
     if len(origins) > 1:
         if not task.compared_model:
             store.forget(_COMPARISON)
-        if not is_masked(trainer.run):
-            reply |= pair_scores(name, _hold_out(own, scored), scores, task.compared_model or 0, store, _COMPARISON)
+        by_main_score = RunSpec(privacy=trainer.run.privacy)  # whatever each model's run has compared
+        reply |= pair_scores(by_main_score, _hold_out(own, scored), scores, task.compared_model or 0, store, _COMPARISON)
     if site_records.COUNTS_OPERATIONS in task.record and (counted := trainer.count_predictions()):
         reply[site_records.PREDICTIONS] = counted.SerializeToString()
     if (confusion := _get_confusion(scores)) and not is_private:
@@ -121,7 +121,7 @@ def _choose_examples(
 
 def _hash_rows(examples: Sequence[Example]) -> Contents:
     """The path of an example of `load` names its content."""
-    return {example.path: xxhash.xxh3_64_intdigest(example.path) for example in examples}
+    return {example.path: xxhash.xxh3_64_intdigest(example.path.encode()) for example in examples}
 
 
 def _hold_out(own: OwnData, examples: Sequence[Example]) -> OwnData:

@@ -11,9 +11,13 @@ from typing import Final
 import numpy as np
 import xxhash
 
+from neurofed import metrics
+from neurofed.options.compatibility import is_masked
+from neurofed.scoring.best import choose_score
 from neurofed.scoring.paired import list_example_scores, name_pair, sum_differences
 from neurofed.scoring.scores import Evaluation
 from neurofed.transport.site_records import MAX_MODELS
+from neurofed.v1.control_pb2 import RunSpec
 from worker.state import State, StateStore
 from workloads.own_data import OwnData
 
@@ -21,14 +25,16 @@ _STATE_NAME: Final = "compared-scores"
 
 
 def pair_scores(
-    name: str, own_data: OwnData, scores: Evaluation, model: int, store: StateStore, run_id: str
+    run: RunSpec, own_data: OwnData, scores: Evaluation, model: int, store: StateStore, run_id: str
 ) -> dict[str, list[float]]:
-    """The sums that compare a model with each earlier one of its comparison, by the score `name`.
+    """The sums that compare a model with each earlier one of its comparison. The model 0 begins a comparison.
 
-    The model 0 begins a comparison. The sums show the number of examples, which secure aggregation must hide.
+    Under secure aggregation there are none, because they would show the number of examples.
     """
+    balanced = {metrics.BALANCED_ACCURACY: 0.0} if scores.scores else {}
+    name = choose_score(run, {**scores, **balanced})
     found = list_example_scores(scores, name)
-    if found is None:
+    if found is None or is_masked(run):
         return {}
     facts = {"score": name, "examples": _hash_examples(own_data)}
     stored = store.load(run_id, _STATE_NAME, 1) if model else None

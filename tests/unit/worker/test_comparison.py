@@ -1,7 +1,5 @@
 """A worker pairs the answers of the models of one comparison, and reports only sums."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from neurofed.scoring.scores import Evaluation, Tally
@@ -19,8 +17,8 @@ def report(folder, predicted, model, paths="1234", **options):
     tally.add(LABELS, predicted, GROUPS)
     counts = tally.compute_scores(["cat", "dog"])
     own = OwnData(folder, [Example(path, held_out=True) for path in paths])
-    state = SimpleNamespace(store=StateStore(folder), run_id="r")
-    return pair_scores(RunSpec(**options), own, Evaluation({"accuracy": counts.accuracy}, counts), model, state)
+    scores = Evaluation({"accuracy": counts.accuracy}, counts)
+    return pair_scores(RunSpec(**options), own, scores, model, StateStore(folder), "r")
 
 
 def test_each_model_is_paired_with_the_earlier_ones_of_its_comparison(tmp_path):
