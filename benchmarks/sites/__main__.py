@@ -17,8 +17,17 @@ def main() -> None:
     options = make_parser(__doc__).parse_args()
     ledger, seeds = Ledger.open(options.keep), (0,) if options.quick else (0, 1, 2)
     with open_work_folder(options.keep) as work:
-        parts = [gestures.measure(ledger, work, options.quick), false_alarms.measure(ledger, work, seeds, options.quick)]
-    finish("sites", options, seeds, [row for rows, _ in parts for row in rows], [one for _, musts in parts for one in musts])
+        parts = [
+            gestures.measure(ledger, work, options.quick),
+            false_alarms.measure(ledger, work, seeds, options.quick),
+        ]
+    finish(
+        "sites",
+        options,
+        seeds,
+        [row for rows, _ in parts for row in rows],
+        [one for _, musts in parts for one in musts],
+    )
 
 
 if __name__ == "__main__":

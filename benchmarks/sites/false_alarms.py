@@ -16,6 +16,7 @@ from support.datasets import cifar10_archive, write_cifar10, write_digits
 from support.results import must
 
 import neurofed
+from benchmarks.pretrained.federation import describe_run, simulate
 from benchmarks.sites.gestures import exchange_classes
 from benchmarks.support.ledger import Ledger, Row
 
@@ -50,10 +51,13 @@ def _measure_run(images: Path, folder: Path, preset: str, split: str, seed: int)
         _draw_site(images / ("train" if number < _TRAINING_SITES else "test"), parts / f"worker-{number}", split, rng)
     largest = sorted((parts / "worker-0").iterdir(), key=lambda path: (len(list(path.iterdir())), path))[-2:]
     exchange_classes(*largest)
-    options = {"preset": preset, "workers": _TRAINING_SITES, "seed": seed, "out": folder / "runs", "progress": False}
-    run = neurofed.run("image-classification", data={"images": parts}, **options)
+    spec = describe_run(preset, seed, {})
+    spec.workers = _TRAINING_SITES
+    run = simulate(spec, parts, folder / "runs/run")
     summary = neurofed.evaluate_sites(parts, run=run)
-    named = {site["site"]: site["scores"][0]["exchanged"] for site in summary["sites"] if not site["scores"][0]["cause"]}
+    named = {
+        site["site"]: site["scores"][0]["exchanged"] for site in summary["sites"] if not site["scores"][0]["cause"]
+    }
     found = set(named.pop("worker-0") or ()) == {path.name for path in largest}
     new = [site["scores"][0]["score"] for site in summary["sites"] if int(site["site"][7:]) >= _TRAINING_SITES]
     alarms = sum(pair is not None for pair in named.values())

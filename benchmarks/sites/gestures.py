@@ -24,14 +24,15 @@ from support.datasets import write_digits
 from support.results import must
 
 import neurofed
-from benchmarks.pretrained.federation import CACHE_VARIABLES, read_usage
+from benchmarks.pretrained.federation import read_usage
 from benchmarks.real_video.clip_sets import GESTURES, unpack
+from benchmarks.support.boards import CACHE_VARIABLES
 from benchmarks.support.ledger import Ledger, Row
 
 _SITES, _WRONG_SITE = 5, "site-2"
 _MOST_CPU_RATIO = 1.2
 _PATIENCE_S = 600.0
-_GESTURE_RUN = ("--workload=videos", "--preset=fine-tuned")
+_GESTURE_RUN = ("--workload=videos", "--preset=fine-tuned", "--rounds=1")
 
 
 def measure(ledger: Ledger, work: Path, quick: bool) -> tuple[list[Row], list[Row]]:
@@ -73,7 +74,9 @@ class _Federation:
 
     def call(self, *arguments: str) -> str:
         command, environment = [sys.executable, "-m", "neurofed", *arguments], self._create_environment("commands")
-        return subprocess.run(command, cwd=self._folder, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
+        return subprocess.run(
+            command, cwd=self._folder, env=environment, stdout=subprocess.PIPE, text=True, check=True
+        ).stdout
 
     def ask(self, *arguments: str) -> Any:
         return json.loads(self.call(*arguments, f"--address={self.address}", "--tls-dir=pki/operator", "--json"))

@@ -85,6 +85,8 @@ def _read_cell(site: str, answer: Mapping[str, Any], model: StoredModel) -> _Cel
     is_pair = isinstance(interval, list) and len(interval) == 2
     if not shown.interval and is_pair and all(isinstance(end, float) and math.isfinite(end) for end in interval):
         shown.interval.extend(interval)
+    if shown.is_agreement:  # these examples are no sample of new ones
+        shown.ClearField("interval")
     if exchanged := read_exchanged(site, answer, model.classes):
         shown.exchanged.CopyFrom(exchanged)
     return _Cell(shown, scores)

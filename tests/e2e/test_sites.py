@@ -100,7 +100,9 @@ def test_each_site_has_a_row_and_a_wrong_one_is_named(federation, monkeypatch):
         deployed = client.models_in_use()
         rows, summary = sites.score("--run", "good", "--run", "shifted")
         assert client.models_in_use() == deployed
-    assert read_files(folder / "runs/good") | read_files(folder / "runs/shifted") | read_files(folder / "state") == before
+    assert (
+        read_files(folder / "runs/good") | read_files(folder / "runs/shifted") | read_files(folder / "state") == before
+    )
     assert [(rows[name][0]["is_agreement"], rows[name][0]["score"]) for name in names[:4]] == [
         (True, 1), (True, 1), (True, 0), (False, 1)
     ]  # fmt: skip

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from neurofed.transport.site_records import ModelOrigin
 from worker.data.loaded_history import choose_loaded_sides, list_earlier_states
@@ -12,8 +13,18 @@ from worker.state import State, StateStore
 from workloads.own_data import OwnData
 
 
-def list_unseen(own: OwnData, contents: Contents, store: StateStore, name: str, origin: ModelOrigin) -> set[str]:
-    """The paths of the examples that a model has not seen.
+class Exposure(NamedTuple):
+    """The paths of the examples that a model has not seen, and of those that it is known to be trained on.
+
+    The others may have trained it, or are of a group that has.
+    """
+
+    unseen: set[str]
+    trained: set[str]
+
+
+def find_exposure(own: OwnData, contents: Contents, store: StateStore, name: str, origin: ModelOrigin) -> Exposure:
+    """Which examples a model has seen.
 
     Args:
         own: all examples of the data `name`, with the sides that the folder or `load` gives them.
@@ -27,18 +38,19 @@ def list_unseen(own: OwnData, contents: Contents, store: StateStore, name: str, 
     if not store.is_of_run(origin.run_id, origin.begun_unix_s):
         runs[""] = runs.pop(origin.run_id, [])  # another run has had its name
     source = origin.run_id
-    if any(any(run.glob(f"{STATE_PREFIX}*")) for run in runs.get(source, ())):
+    if has_history := any(any(run.glob(f"{STATE_PREFIX}*")) for run in runs.get(source, ())):
         history = find_history(runs, source)
     elif origin.took_part:  # its state is lost, or was freed
-        return {example.path for example in own.test if own.is_divided}
+        return Exposure({example.path for example in own.test if own.is_divided}, set())
     elif origin.took_part is None or origin.initial:
         source = source if origin.took_part is None else origin.initial
         history = replace(find_history(runs, source), complete=True)
     else:
-        return {example.path for example in examples}
+        return Exposure({example.path for example in examples}, set())
     if own.rows:
-        return _list_unseen_loaded(own, history, list_earlier_states(runs, source, name))
-    return history.select_unseen(examples, contents, is_divided=own.is_divided)
+        return Exposure(_list_unseen_loaded(own, history, list_earlier_states(runs, source, name)), set())
+    unseen = history.select_unseen(examples, contents, is_divided=own.is_divided)
+    return Exposure(unseen, history.select_trained_contents(contents) if has_history else set())
 
 
 def _list_unseen_loaded(own: OwnData, history: SplitHistory, earlier: Sequence[State]) -> set[str]:

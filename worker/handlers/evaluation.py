@@ -55,7 +55,7 @@ def evaluate(trainers: Trainers, on_model: ModelCallback, message: Message, cont
         answer: dict[str, Any] = {CAUSE: "it has not trained the personal layers of this model"}
         if personal or not trainer.initial_personal:
             folder = trainers.open_folder(task.data, context.node_config)
-            answer = score_site(trainer, score, folder, task, state, context.node_config)
+            answer = score_site(trainer, {**arrays, **personal}, folder, task, state, context.node_config)
         return Message(RecordDict({SITE: ConfigRecord(answer)}), reply_to=message)
 
     paired = {}

@@ -10,8 +10,9 @@ import csv
 import io
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import xxhash
 
@@ -26,14 +27,14 @@ from neurofed.transport.site_records import ModelOrigin, parse_origins
 from neurofed.v1.control_pb2 import RunSpec
 from worker.data.own_data import OwnFolder
 from worker.data.split_history import Contents
-from worker.data.unseen import list_unseen
+from worker.data.unseen import find_exposure
 from worker.handlers.classes import require_agreed_classes
 from worker.privacy.disclosure import disclose_scores, tells_classes, tells_counts, trusts_aggregator
 from worker.privacy.told_sets import MIN_EXAMPLES, ToldSets
 from worker.state import StateStore
 from worker.sums.example_digests import hash_contents
 from worker.task import RoundState, TaskConfig
-from worker.trainer import Trainer
+from worker.trainer import Arrays, Trainer
 from worker.training.comparison import pair_scores
 from workloads.own_data import Example, OwnData
 
@@ -45,15 +46,26 @@ _LOG = logging.getLogger(__name__)
 Score = Callable[[Sequence[Example]], Evaluation]
 
 
+class _Examples(NamedTuple):
+    """The examples of a request.
+
+    Attributes:
+        every: all that may be scored.
+        unseen: those of them that no model of the comparison has seen.
+        trained: those that the task's model is known to be trained on.
+        holds_back: whether some are left out, so that no single label shows.
+    """
+
+    every: list[Example]
+    unseen: list[Example]
+    trained: list[Example]
+    holds_back: bool
+
+
 def score_site(
-    trainer: Trainer,
-    evaluate: Callable[[], Evaluation],
-    folder: OwnFolder,
-    task: TaskConfig,
-    state: RoundState,
-    node: Mapping[str, Any],
+    trainer: Trainer, model: Arrays, folder: OwnFolder, task: TaskConfig, state: RoundState, node: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """The entries of the reply, see `neurofed.transport.site_records`. `evaluate` scores the trainer's test data."""
+    """The entries of the reply, see `neurofed.transport.site_records`."""
     origins = [
         one._replace(run_id=one.run_id or state.run_id) for one in parse_origins(task.record.get(site_records.ORIGINS))
     ]
@@ -62,61 +74,78 @@ def score_site(
     require_agreed_classes(own, task.record, node)
     if trainer.layout.by_class and not own.rows and trainer.task.classes:
         own.keep_classes(trainer.task.classes)
-    every, unseen, holds_back = _choose_examples(own, origins, state.folder, task.data, trusts=trusts_aggregator(node))
+    examples = _choose_examples(own, origins, state.folder, task, trusts=trusts_aggregator(node))
     is_private = trainer.run.privacy not in ("", "none")  # then nothing about training examples may leave in the clear
-    if not unseen and (is_private or not every):
+    if not examples.unseen and (is_private or not examples.every):
         kind = "that the model has not seen, and its run has --privacy" if is_private else "for this model"
         return {site_records.CAUSE: f"it has fewer than {MIN_EXAMPLES} examples {kind}"}
 
-    def score(examples: Sequence[Example]) -> Evaluation:
-        trainer.use_own_data(_hold_out(own, examples))
-        return evaluate()
-
-    scored = unseen or every
-    scores = score(scored)
+    scored = examples.unseen or examples.every
+    scores = _score(trainer, model, own, scored)
     reply: dict[str, Any] = {
         **disclose_scores(trainer.run, scores, len(scored), by_class=tells_counts(node, scores, trainer.task.classes)),
-        site_records.AGREEMENT: not unseen,
-        site_records.HOLDS_BACK: holds_back and not is_masked(trainer.run),
+        site_records.AGREEMENT: not examples.unseen,
+        site_records.HOLDS_BACK: examples.holds_back and not is_masked(trainer.run),
     }
-    name = choose_score(RunSpec(), scores)
-    if not is_masked(trainer.run) and (interval := compute_mean_interval(scores.by_example.get(name, ()))):
+    by_main_score = RunSpec(privacy=trainer.run.privacy)  # whatever each model's run has compared
+    interval = compute_mean_interval(scores.by_example.get(choose_score(by_main_score, scores), ()))
+    if interval and not is_masked(trainer.run):
         reply[site_records.INTERVAL] = list(interval)
     if len(origins) > 1:
         if not task.compared_model:
             store.forget(_COMPARISON)
-        by_main_score = RunSpec(privacy=trainer.run.privacy)  # whatever each model's run has compared
-        reply |= pair_scores(by_main_score, _hold_out(own, scored), scores, task.compared_model or 0, store, _COMPARISON)
+        reply |= pair_scores(by_main_score, _divide(own, scored), scores, task.compared_model or 0, store, _COMPARISON)
     if site_records.COUNTS_OPERATIONS in task.record and (counted := trainer.count_predictions()):
         reply[site_records.PREDICTIONS] = counted.SerializeToString()
     if (confusion := _get_confusion(scores)) and not is_private:
-        paths = {example.path for example in scored}
-        rest = [example for example in every if example.path not in paths]
-        if rest and (more := _get_confusion(score(rest))):
-            confusion += more
         list_file = store.folder / f"wrong-labels-{task.data}-{state.run_id}.csv"
-        list_file.unlink(missing_ok=True)
-        if pair := find_exchanged(confusion):
-            _write_wrong_labels(list_file, own, every, score, confusion.classes, pair)
+        if pair := _check_labels(trainer, model, own, examples, confusion, list_file):
             reply[site_records.EXCHANGED] = list(pair) if tells_classes(node) else []
     return reply
 
 
+def _check_labels(
+    trainer: Trainer, model: Arrays, own: OwnData, examples: _Examples, of_scored: Confusion, list_file: Path
+) -> tuple[int, int] | None:
+    """Two classes that seem exchanged among all examples. The model has just given `of_scored`."""
+    scored = {example.path for example in examples.unseen or examples.every}
+    rest, parts = [example for example in examples.every if example.path not in scored], [of_scored]
+    if examples.trained:
+        trainer.use_own_data(_divide(own, examples.every[:1], examples.trained))
+        if of_others := trainer.leave_own_data_out():
+            model, rest, parts = of_others, examples.every, []
+    score = partial(_score, trainer, model, own)
+    if rest and (of_rest := _get_confusion(score(rest))):
+        parts.append(of_rest)
+    list_file.unlink(missing_ok=True)
+    pair = find_exchanged(sum(parts[1:], parts[0])) if parts else None
+    if pair:
+        _write_wrong_labels(list_file, own, examples.every, score, of_scored.classes, pair)
+    return pair
+
+
+def _score(trainer: Trainer, model: Arrays, own: OwnData, examples: Sequence[Example]) -> Evaluation:
+    trainer.use_own_data(_divide(own, examples))
+    return trainer.evaluate(model)
+
+
 def _choose_examples(
-    own: OwnData, origins: Sequence[ModelOrigin], states: Path, name: str, *, trusts: bool
-) -> tuple[list[Example], list[Example], bool]:
-    """All examples that may be scored, those of them that no model has seen, and whether some are held back."""
-    examples = sorted([*own.train, *own.test]) if not own.rows else [*own.train, *own.test]
+    own: OwnData, origins: Sequence[ModelOrigin], states: Path, task: TaskConfig, *, trusts: bool
+) -> _Examples:
+    examples = [*own.train, *own.test] if own.rows else sorted([*own.train, *own.test])
     contents = _hash_rows(examples) if own.rows else hash_contents(own.folder, examples)
-    paths = set.intersection(*(list_unseen(own, contents, StateStore(states), name, origin) for origin in origins))
+    exposures = [find_exposure(own, contents, StateStore(states), task.data, origin) for origin in origins]
+    unseen_paths = set.intersection(*(exposure.unseen for exposure in exposures))
+    trained_paths = exposures[min(task.compared_model or 0, len(origins) - 1)].trained
+    trained = [example for example in examples if example.path in trained_paths]
     if trusts:
-        return examples, [example for example in examples if example.path in paths], False
+        return _Examples(examples, [example for example in examples if example.path in unseen_paths], trained, False)
     make_private_folder(states)
-    told = ToldSets(StateStore(states / _FOLDER), name)
+    told = ToldSets(StateStore(states / _FOLDER), task.data)
     every = told.admit(examples, contents)
-    unseen = [example for example in every if example.path in paths]
+    unseen = [example for example in every if example.path in unseen_paths]
     admitted = told.admit(unseen, contents)
-    return every, admitted, len(every) < len(examples) or 0 < len(admitted) < len(unseen)
+    return _Examples(every, admitted, trained, len(every) < len(examples) or 0 < len(admitted) < len(unseen))
 
 
 def _hash_rows(examples: Sequence[Example]) -> Contents:
@@ -124,9 +153,10 @@ def _hash_rows(examples: Sequence[Example]) -> Contents:
     return {example.path: xxhash.xxh3_64_intdigest(example.path.encode()) for example in examples}
 
 
-def _hold_out(own: OwnData, examples: Sequence[Example]) -> OwnData:
+def _divide(own: OwnData, test: Sequence[Example], train: Sequence[Example] = ()) -> OwnData:
     part = copy.copy(own)
-    part.train, part.test = [], [example._replace(held_out=True) for example in examples]
+    part.train = [example._replace(held_out=False) for example in train]
+    part.test = [example._replace(held_out=True) for example in test]
     return part
 
 

@@ -12,7 +12,8 @@ from torch import Tensor, nn
 from neuro_engine.built_in import mark_workload_module
 from neuro_engine.layers import Readout
 from neuro_engine.network import SpikingNetwork
-from workloads.pretrained.statistics import FeatureStatistics, RidgeHead, checksum_classes
+from workloads.pretrained.other_sites import fit_other_sites
+from workloads.pretrained.statistics import FeatureStatistics, RidgeHead, Sums, checksum_classes
 from workloads.training.parameters import state_arrays
 
 
@@ -88,3 +89,13 @@ class LinearClassifier(SummedClassifier):
         readout.weight.copy_(head.weight)
         readout.bias.copy_(head.bias)
         self._note_sums(on_trained_stages=on_trained_stages)
+
+    @torch.no_grad()
+    def leave_site_out(self, sums: Sums) -> bool:
+        """Replace the head by one of the other sites, given one site's sums of step 0. False if that is impossible."""
+        readout = cast(Readout, self.layers["readout"])
+        head = fit_other_sites(self.statistics, readout.weight, readout.bias, sums)
+        if head is not None:
+            readout.weight.copy_(head.weight)
+            readout.bias.copy_(head.bias)
+        return head is not None

@@ -40,7 +40,7 @@ _SCALE_FLOOR: Final = 0.1
 """This part of the mean standard deviation is added to each, so that a feature that is rarely active stays small."""
 RIDGES: Final = tuple(2 ** (exponent / 2) for exponent in range(-8, 13))
 """The ridge terms to choose from, in units of a feature's variance. Duplicates would favour ever smaller ones."""
-_SHRINKAGE: Final = 0.5
+SHRINKAGE: Final = 0.5
 """A discriminant's ridge term, in units of the mean variance within classes times the features for each example."""
 _MIN_RIDGE: Final = 1e-3
 _MARGIN_LOGITS, _ABSENT_LOGIT = 4.0, -30.0
@@ -92,6 +92,7 @@ class FeatureStatistics(nn.Module):
         ridge: the detector's ridge term, in units of a feature's variance.
 
     Attributes:
+        ridge: as above.
         mean: (F,) what is subtracted from the features.
         scale: (F,) what they are then divided by.
         whitening: the rows of a lower triangle W. The Mahalanobis distance of standardised features z is |W z|.
@@ -108,7 +109,7 @@ class FeatureStatistics(nn.Module):
 
     def __init__(self, features: int, classes: int, limit: float, ridge: float = DETECTOR_RIDGE) -> None:
         super().__init__()
-        self.features, self.classes, self._unit, self._ridge = features, classes, limit / _LEVELS, ridge
+        self.features, self.classes, self._unit, self.ridge = features, classes, limit / _LEVELS, ridge
         self.register_buffer("mean", torch.zeros(features))
         self.register_buffer("scale", torch.ones(features))
         self.register_buffer("whitening", torch.zeros(_count_triangle(features), dtype=torch.float16))
@@ -236,6 +237,25 @@ class FeatureStatistics(nn.Module):
             distances.append((examples * (inverse.diagonal() - 1) - 1).clamp_min(0))
         return torch.cat(errors).float(), torch.cat(distances)
 
+    def restore_covariance(self) -> Tensor:
+        """(F, F) that of the standardised features in the totals."""
+        factor = torch.linalg.solve_triangular(self._expand_whitening(), torch.eye(self.features).double(), upper=False)
+        covariance: Tensor = factor @ factor.T
+        covariance.diagonal().sub_(self.ridge)
+        return covariance
+
+    def standardise_sums(self, sums: Sums) -> tuple[Tensor, Tensor, Tensor]:
+        """Z'Z, the sums (classes, F) and the counts of standardised features. `sums` begin with those of step 0."""
+        products, class_sums, counts = self._split_moments(torch.from_numpy(sums[: self.sum_sizes[0]]).double())
+        lower = torch.zeros(self.features, self.features, dtype=torch.float64)
+        lower.masked_scatter_(_mask_triangle(0, self.features), products * self._unit**2)
+        mean, scale = self.mean.double().cpu(), self.scale.double().cpu()
+        centred_sums = class_sums * self._unit - counts.outer(mean)
+        centred = (
+            lower + lower.tril(-1).T - (class_sums.sum(0) * self._unit).outer(mean) - mean.outer(centred_sums.sum(0))
+        )
+        return centred / scale.outer(scale), centred_sums / scale, counts
+
     @torch.no_grad()
     def count_group_distances(self, groups: Iterable[Tensor], every: int = 1) -> Sums:
         """The sums of step 1 if examples come in groups (G, F): an example's near copies must be left out with it.
@@ -293,7 +313,7 @@ class FeatureStatistics(nn.Module):
         if not tune_ridge:
             weight = targets @ whitening.T @ whitening
             _require_possible(float(weight.abs().max()) <= _LEVELS)
-            return RidgeHead(weight.float(), shares.float(), self._ridge)
+            return RidgeHead(weight.float(), shares.float(), self.ridge)
         _require_possible(0 <= distinct <= examples)
         if discriminant:
             balanced = should_balance(shares.tolist(), balanced)
@@ -315,13 +335,13 @@ class FeatureStatistics(nn.Module):
         whitening = self._expand_whitening()
         weight = targets @ whitening.T @ whitening
         _require_possible(float(weight.abs().max()) <= _LEVELS)
-        return RidgeHead(weight.float(), shares.float(), self._ridge)
+        return RidgeHead(weight.float(), shares.float(), self.ridge)
 
     def measure_deviations(self, head: RidgeHead) -> Tensor:
         """(classes,) the standard deviation of a classifier's scores over the examples of step 0."""
         weight = head.weight.double()
         with_ridge = torch.linalg.solve_triangular(self._expand_whitening(), weight, upper=False, left=False)
-        variances: Tensor = with_ridge.square().sum(1) - self._ridge * weight.square().sum(1)
+        variances: Tensor = with_ridge.square().sum(1) - self.ridge * weight.square().sum(1)
         return variances.clamp_min(0).sqrt().float()
 
     def _expand_whitening(self) -> Tensor:
@@ -359,7 +379,7 @@ class FeatureStatistics(nn.Module):
 
     def _set_whitening(self, covariance: Tensor) -> Tensor:
         identity = torch.eye(self.features, dtype=torch.float64)
-        factor, failed = torch.linalg.cholesky_ex(covariance.add(identity, alpha=self._ridge))
+        factor, failed = torch.linalg.cholesky_ex(covariance.add(identity, alpha=self.ridge))
         _require_possible(not failed)
         inverse: Tensor = torch.linalg.solve_triangular(factor, identity, upper=False, out=identity)
         self.whitening.copy_(inverse[_mask_triangle(0, self.features)])
@@ -439,7 +459,7 @@ def _fit_discriminant(
     present = shares > 0
     means = targets[present] / shares[present, None]
     within = covariance.tril() + covariance.tril(-1).T - means.T @ targets[present]
-    ridge = max(_MIN_RIDGE, _SHRINKAGE * len(within) / examples * float(within.diagonal().mean()))
+    ridge = max(_MIN_RIDGE, SHRINKAGE * len(within) / examples * float(within.diagonal().mean()))
     within.diagonal().add_(ridge)
     factor, failed = torch.linalg.cholesky_ex(within)
     _require_possible(not failed)

@@ -10,6 +10,7 @@ from torch import Tensor
 from neuro_engine.built_in import mark_workload_module
 from workloads.pretrained.family import Backbone
 from workloads.pretrained.network import WithBackbone
+from workloads.pretrained.statistics import Sums
 from workloads.readers.clips.views import LEVELS
 from workloads.tclsta.fine_tuned.model import MotionClassifier
 from workloads.tclsta.fused.frozen_streams import FrozenStreams
@@ -46,6 +47,12 @@ class FusedClassifier(MotionClassifier):
 
     def scale_logits(self, factor: float) -> None:
         self.stream_weights.mul_(factor)
+
+    def leave_site_out(self, sums: Sums) -> bool:
+        """Only the motion stream answers then, because the linear heads have learned the site too."""
+        if is_left_out := super().leave_site_out(sums):
+            self.stream_weights.copy_(torch.tensor([1.0, 0.0]))
+        return is_left_out
 
     def split_input(self, x: Tensor) -> tuple[Tensor, Tensor]:
         """The views, and the summaries."""

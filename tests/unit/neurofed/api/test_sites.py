@@ -34,7 +34,9 @@ def test_a_site_has_the_score_of_a_local_evaluation(case, tmp_path):
     for number, (train, test) in enumerate([(4, 6), (4, 2), (0, 6)]):
         write_folder(parts / f"worker-{number}", TINY_RUNS[case].write, train, test, seed=number)
     settings = [part for key, value in spec.settings.items() for part in ("--set", f"workload.{key}={value}")]
-    run = simulate(tmp_path, "r", "--workload", spec.workload, "--preset", spec.preset, "--data", "own=parts", *settings)
+    run = simulate(
+        tmp_path, "r", "--workload", spec.workload, "--preset", spec.preset, "--data", "own=parts", *settings
+    )
     held_out, _, new = list_scores(neurofed.evaluate_sites(parts, run=run))
     for score, site in ((held_out, "worker-0"), (new, "worker-2")):
         local = neurofed.evaluate(parts / site, run=run)
@@ -70,7 +72,10 @@ def test_a_model_of_shared_data_is_scored_on_all_examples_of_each_site(tmp_path)
     with pytest.raises(ConfigError, match="name them with --data"):
         neurofed.evaluate_sites(parts, run=run)
     scores = list_scores(neurofed.evaluate_sites(parts, run=run, data="camera"))
-    assert [(one["cause"], one["is_agreement"], one["examples"]) for one in scores] == [(None, False, 8), (None, False, 6)]
+    assert [(one["cause"], one["is_agreement"], one["examples"]) for one in scores] == [
+        (None, False, 8),
+        (None, False, 6),
+    ]
 
 
 def test_examples_of_load_whose_values_have_changed_are_not_taken_for_new_ones(tmp_path):
