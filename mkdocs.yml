@@ -48,7 +48,7 @@ nav:
   - Reference:
       - General: [glossary.md, errors.md, upgrade.md, reference/older-upgrades.md, reference/platforms.md, design.md]
       - Deployment: [reference/containers.md, reference/kubernetes.md, reference/board-installer.md, reference/certificates.md, reference/serving.md, reference/security.md]
-      - Runs: [reference/late-workers.md, reference/model-selection.md, reference/head-refit.md, reference/cameras.md, reference/long-runs.md, reference/workload-code.md, reference/privacy-guarantees.md, metrics.md]
+      - Runs: [reference/late-workers.md, reference/model-selection.md, reference/site-scores.md, reference/head-refit.md, reference/cameras.md, reference/long-runs.md, reference/workload-code.md, reference/privacy-guarantees.md, metrics.md]
       - Data: [reference/data-files.md, reference/held-out-set.md, reference/what-workers-send.md]
       - Workloads: [reference/video-presets.md, reference/image-presets.md, reference/captioning.md, reference/upscaling.md, papers.md, reference/own-workloads.md]
       - The chip: [cost-model.md, reference/meter-results.md, engine.md]

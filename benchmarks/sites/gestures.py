@@ -1,8 +1,8 @@
 """Real workers with TLS, each with one person. Five train, and one of them has exchanged two classes.
 
-After the correction, a second run trains. Five more workers never train. Their first scores are timed against five calls
-of `neurofed evaluate` on the same folders. Neither side has cached features. The CPU time of the sites includes that of
-the command and of the aggregator. Workers are already running, and each local call starts Python.
+After the correction, a second run trains. Five more workers never train. Their first scores are timed against five
+calls of `neurofed evaluate` on the same folders. Neither side has cached features. The CPU time of the sites includes
+that of the command and of the aggregator. Workers are already running, but each local call starts Python.
 """
 
 from __future__ import annotations

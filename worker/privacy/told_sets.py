@@ -7,6 +7,7 @@ that it has scored, and a new one must equal each of them, or differ from it in 
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -39,7 +40,10 @@ class ToldSets:
         Raises:
             StorageError: if they cannot be recorded.
         """
-        keys = [_create_key(contents[example.path], example.label) for example in examples]
+        keys, copies = [], Counter[int]()
+        for example in examples:
+            copies[content := contents[example.path]] += 1
+            keys.append(_create_key(content, copies[content], example.label))
         allowed = frozenset(keys)
         while len(allowed) >= MIN_EXAMPLES and allowed not in self._sets and (near := self._find_near(allowed)):
             allowed = allowed - {min(allowed)} if allowed <= near else allowed & near
@@ -49,8 +53,7 @@ class ToldSets:
             self._sets = [*self._sets, allowed][-_KEPT_SETS:]
             arrays = {f"{index:02}": np.array(sorted(one), np.uint64) for index, one in enumerate(self._sets)}
             self._store.save(_FOLDER, self._name, State(0, arrays))
-        by_key = dict(zip(keys, examples, strict=True))  # copies count once
-        return [example for key, example in by_key.items() if key in allowed]
+        return [example for key, example in zip(keys, examples, strict=True) if key in allowed]
 
     def _find_near(self, keys: frozenset[int]) -> frozenset[int] | None:
         """A corrected label is one change, although it replaces a key."""
@@ -58,5 +61,6 @@ class ToldSets:
         return next(near, None)
 
 
-def _create_key(content: int, label: str) -> int:
-    return content >> _LABEL_BITS << _LABEL_BITS | xxhash.xxh3_64_intdigest(os.fsencode(label)) >> 64 - _LABEL_BITS
+def _create_key(content: int, copy: int, label: str) -> int:
+    example_bits = xxhash.xxh3_64_intdigest(content.to_bytes(8), copy) >> _LABEL_BITS
+    return example_bits << _LABEL_BITS | xxhash.xxh3_64_intdigest(os.fsencode(label)) % (1 << _LABEL_BITS)
