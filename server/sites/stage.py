@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 from neurofed.events.summary import one_line
 from neurofed.options.model_choice import split_model_choice
 from neurofed.options.spec import get_round_timeout_s
+from neurofed.options.standing import is_standing
 from neurofed.report.step import find_chip_name
 from neurofed.transport import site_records
 from neurofed.transport.record_names import AT_SITES, COMPARED
@@ -27,7 +28,9 @@ _MAX_FIGURE: Final = 1e100
 
 
 class SiteCheck(KeptModelStage):
-    """Asks the workers at the end of each cycle. Under `--privacy`, nothing about training examples may leave them.
+    """Asks the workers at the end of a run. Under `--privacy`, nothing about training examples may leave them.
+
+    A continual run does not ask, because each cycle would cost a board one more pass over all its examples.
 
     Args:
         context: the run.
@@ -42,7 +45,7 @@ class SiteCheck(KeptModelStage):
     def examine(self, model: GlobalModel, round_number: int) -> None:
         run, scorer = self._context.run, self._context.scorer
         is_counted = run.trace and not scorer.evaluator.has_test_data
-        if run.privacy not in ("", "none") or not (self._classes or is_counted):
+        if run.privacy not in ("", "none") or is_standing(run) or not (self._classes or is_counted):
             return
         origin = ModelOrigin("", self._read_snapshot().started_unix_s, split_model_choice(run.initial)[0], None)
         entries = {
