@@ -89,7 +89,8 @@ def _deliver_to(outcomes: queue.SimpleQueue[tuple[str, TaskOutcome]], name: str)
 
 
 def _find_obstacle(worker: Worker, data: str) -> str:
-    if not worker.connected or worker.lost or worker.draining:
+    """A worker that has just joined, or may still reconnect, gets its task when its stream opens."""
+    if worker.lost or worker.draining:
         return one_line(worker.refusal, _MAX_CAUSE_CHARS) or _ABSENT
     return f"it does not offer the data {data!r} now" if worker.cores and data not in worker.data else ""
 

@@ -113,7 +113,7 @@ def test_each_site_has_a_row_and_a_wrong_one_is_named(federation, monkeypatch):
         expected = local["examples"], local["accuracy"], local["accuracy_interval"]
         assert (score["examples"], score["score"], score["interval"]) == expected
         assert (total["examples"], total["score"], total["interval"]) == expected
-    assert 0.5 < rows["new"][1]["score"] < 1
+    assert rows["new"][1]["score"] == 0.5
     assert (rows["new"][1]["verdict"], rows["new"][1]["weakest"][0]["name"]) == ("not-better", "left")
     assert rows["a"][1]["score"] < 1
     assert not rows["a"][1]["weakest"], "its owner has not allowed counts"

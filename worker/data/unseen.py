@@ -9,7 +9,7 @@ from typing import NamedTuple
 from neurofed.transport.site_records import ModelOrigin
 from worker.data.loaded_history import choose_loaded_sides, list_earlier_states
 from worker.data.split_history import STATE_PREFIX, Contents, SplitHistory, find_history
-from worker.state import State, StateStore
+from worker.state import KEEP_RUNS, State, StateStore
 from workloads.own_data import OwnData
 
 
@@ -38,12 +38,13 @@ def find_exposure(own: OwnData, contents: Contents, store: StateStore, name: str
     if not store.is_of_run(origin.run_id, origin.begun_unix_s):
         runs[""] = runs.pop(origin.run_id, [])  # another run has had its name
     source = origin.run_id
+    may_be_freed = origin.took_part is None and len(runs) >= KEEP_RUNS
     if has_history := any(any(run.glob(f"{STATE_PREFIX}*")) for run in runs.get(source, ())):
         history = find_history(runs, source)
     elif origin.took_part:  # its state is lost, or was freed
         return Exposure({example.path for example in own.test if own.is_divided}, set())
-    elif origin.took_part is None or origin.initial:
-        source = source if origin.took_part is None else origin.initial
+    elif may_be_freed or origin.initial:
+        source = source if may_be_freed else origin.initial
         history = replace(find_history(runs, source), complete=True)
     else:
         return Exposure({example.path for example in examples}, set())
