@@ -25,7 +25,7 @@ def store_run(pieces: Iterable[FilePiece], folder: Path) -> None:
         StorageError: if a file cannot be written.
     """
     with build_folder(folder) as draft:
-        names = set()
+        names = set[str]()
         announced = 0
         for (name, announced), of_file in itertools.groupby(pieces, lambda piece: (piece.path, piece.files)):
             if not is_fetched(name) or name in names or len(names) >= announced:

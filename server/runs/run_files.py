@@ -28,7 +28,7 @@ def read_pieces(folder: Path, *, with_models: bool) -> Generator[FilePiece, None
             opened: dict[str, tuple[BinaryIO, int]] = {}
             for path in _list_files(folder, with_models=with_models):
                 with contextlib.suppress(FileNotFoundError):
-                    file = stack.enter_context(path.open("rb"))
+                    file: BinaryIO = stack.enter_context(path.open("rb"))
                     opened[path.relative_to(folder).as_posix()] = file, os.fstat(file.fileno()).st_size
             for name, (file, size_bytes) in opened.items():
                 digest = hashlib.sha256()

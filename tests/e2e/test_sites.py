@@ -82,7 +82,8 @@ def test_each_site_has_a_row_and_a_wrong_one_is_named(federation, monkeypatch):
     names = ("a", "b", "wrong", "new", "budget")
     sites, folder = Sites(federation, monkeypatch, tls=names), federation.folder
     for person, name in enumerate(names, 1):
-        write_person(folder / name, person, 40 if name == "new" else 12)
+        for other in range(20, 30) if name == "new" else [person]:
+            write_person(folder / name, other, 4 if name == "new" else 12)
     exchange(folder / "wrong")
     workers = {name: sites.join(name) for name in names[:3]}
     report = sites.train("good", "--workers", "3")
@@ -138,7 +139,7 @@ def test_each_site_has_a_row_and_a_wrong_one_is_named(federation, monkeypatch):
     lines = {line.split()[0]: " ".join(line.split()[1:]) for line in table.splitlines()}
     assert lines["b"] == "no score: it is not connected"
     assert lines["wrong"].startswith("12 agreement 100.0 %")
-    assert lines["new"].startswith("40 accuracy 100.0 % 91.2 to 100.0 %")
+    assert lines["new"].startswith("40 accuracy 100.0 % 72.2 to 100.0 %")
 
     sites.ask("export", "good", "--model", "remote.safetensors")
     sites.run("export", "good", "--model", "local.safetensors")

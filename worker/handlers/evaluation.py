@@ -56,7 +56,8 @@ def evaluate(trainers: Trainers, on_model: ModelCallback, message: Message, cont
         if personal or not trainer.initial_personal:
             folder = trainers.open_folder(task.data, context.node_config)
             answer = score_site(trainer, {**arrays, **personal}, folder, task, state, context.node_config)
-        return Message(RecordDict({SITE: ConfigRecord(answer)}), reply_to=message)
+        # These scores are not among the metrics, which a run would log and average
+        return Message(RecordDict({SITE: ConfigRecord(answer), METRICS: MetricRecord()}), reply_to=message)
 
     paired = {}
     if task.data:

@@ -225,9 +225,9 @@ def test_a_resumed_run_needs_the_validation_data_of_its_plan(fleet):
 
 def test_one_worker_with_false_scores_gets_no_worse_model_accepted(fleet):
     def lie(records):
-        scores = records["metrics"]
-        scores.update({"accuracy": 1 - scores["accuracy"], "num-examples": 10**6})
-        del scores["sums"]
+        if scores := records["metrics"]:  # the check of the labels has none
+            scores.update({"accuracy": 1 - scores["accuracy"], "num-examples": 10**6})
+            del scores["sums"]
         return records
 
     fleet.changes["evaluate", 3] = lie
