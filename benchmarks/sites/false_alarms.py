@@ -35,8 +35,8 @@ def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tu
     rows = []
     for preset in ("tiny",) if quick else ("pretrained", "tiny"):
         for split in ("even", "skewed"):
-            keys = ({"preset": preset, "split": split, "seed": seed} for seed in seeds)
-            runs = [ledger.once(key, partial(_measure_run, images, work / "alarms", **key)) for key in keys]
+            run_seed = partial(_measure_run, images, work / "alarms", preset, split)
+            runs = [ledger.once({"preset": preset, "split": split, "seed": n}, partial(run_seed, n)) for n in seeds]
             totals = {name: sum(run[name] for run in runs) for name in ("right_sites", "false_alarms", "found")}
             accuracy = sum(run["accuracy"] for run in runs) / len(runs)
             rows.append({"preset": preset, "split": split, "accuracy": accuracy, "wrong_sites": len(runs), **totals})

@@ -93,7 +93,8 @@ def _ask_clients(models: Sequence[StoredModel], index: int, local: LocalData, st
         folder.mkdir(parents=True)
         (folder / STATE_FOLDER).symlink_to(states)
     states.mkdir(exist_ok=True)
-    host, answers = ClientHost(folder, data=local), {}
+    host = ClientHost(folder, data=local)
+    answers: SiteAnswers = {}
     for client in (Client(number, DEFAULT_CHIP) for number in range(local.count_workers())):
         site = local.find_folder(client.name).name
         try:

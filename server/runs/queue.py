@@ -491,16 +491,15 @@ class RunManager:
 
     def _await_next_run(self) -> tuple[Run, int] | None:
         """Wait for the first run in the queue, and return it with its number; None if the queue is closed."""
-        while not self._closing:
+        while True:
             self._site_requests.answer(lambda: not self._closing)  # without the lock, because it takes long
             with self._changed:
                 if self._closing:
-                    break
+                    return None
                 if found := self._find_next_run():
                     self._training = found[0]
                     return found
                 self._handle_idle()
-        return None
 
     def _find_next_run(self) -> tuple[Run, int] | None:
         workers = [worker for worker in self._fleet.workers() if worker.connected]

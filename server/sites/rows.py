@@ -82,9 +82,9 @@ def _read_cell(site: str, answer: Mapping[str, Any], model: StoredModel) -> _Cel
     shown.is_agreement = answer.get(site_records.AGREEMENT) is True
     shown.holds_back = answer.get(site_records.HOLDS_BACK) is True
     interval = answer.get(site_records.INTERVAL)
-    is_pair = isinstance(interval, list) and len(interval) == 2
-    if not shown.interval and is_pair and all(isinstance(end, float) and math.isfinite(end) for end in interval):
-        shown.interval.extend(interval)
+    ends = interval if isinstance(interval, list) else []
+    if not shown.interval and len(ends) == 2 and all(isinstance(end, float) and math.isfinite(end) for end in ends):
+        shown.interval.extend(ends)
     if shown.is_agreement:  # these examples are no sample of new ones
         shown.ClearField("interval")
     if exchanged := read_exchanged(site, answer, model.classes):

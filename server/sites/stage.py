@@ -70,12 +70,13 @@ class SiteCheck(KeptModelStage):
 def combine_counts(counts: Sequence[PredictionsCounted]) -> PredictionsCounted:
     """The mean prediction over the examples of all sites. A figure that one site lacks is absent."""
     total = PredictionsCounted(examples=sum(one.examples for one in counts))
+    present = [dict(one.ListFields()) for one in counts]
     for field in PredictionsCounted.DESCRIPTOR.fields:
         values = [getattr(one, field.name) for one in counts]
         if field.name.endswith("_layers"):
             names = dict.fromkeys(one_line(name, 200) for of_site in values for name in of_site)
             getattr(total, field.name).extend(list(names)[:_MAX_LAYERS])
-        elif field.type == field.TYPE_DOUBLE and all(not field.has_presence or c.HasField(field.name) for c in counts):
+        elif field.type == field.TYPE_DOUBLE and all(not field.has_presence or field in one for one in present):
             weighted = math.fsum(one.examples * value for one, value in zip(counts, values, strict=True))
             setattr(total, field.name, weighted / total.examples)
     return total
