@@ -96,6 +96,11 @@ TUNING: Final[Mapping[str, Tuning]] = {
     "backbone_conversion": Tuning(
         "test data", "No images are held out. The same 48 images choose among the methods and score them."
     ),
+    "sites": Tuning(
+        "test data",
+        "We chose the method for `fine-tuned` on the same five people and the same two classes. The images had no part "
+        "in it.",
+    ),
     "evaluation": Tuning(
         "test data",
         "We knew test scores when we chose the cap of 95 % on the confidence, and the criterion for the ridge penalty. "

@@ -21,7 +21,7 @@ from neurofed.transport.record_names import EVALUATE
 from neurofed.transport.site_records import CAUSE, DEFAULT_TIMEOUT_S
 
 if TYPE_CHECKING:
-    from server.fleet.site_tasks import SiteAnswers
+    from server.sites.asking import SiteAnswers
     from server.sites.models import StoredModel
 
 _ADVICE = "`neurofed evaluate FOLDER --run RUN --html FILE` shows the wrong examples in that worker's folder."
@@ -85,7 +85,7 @@ def _link_states(runs: Sequence[Path]) -> Iterator[Path]:
 def _ask_clients(models: Sequence[StoredModel], index: int, local: LocalData, states: Path) -> SiteAnswers:
     from neurofed.simulation.host import ClientHost
     from neurofed.simulation.population import Client
-    from server.fleet.site_tasks import read_answers
+    from server.sites.asking import read_answers
     from server.sites.models import create_task
 
     folder = states.parent / "runs" / models[index].run.run_id

@@ -14,8 +14,8 @@ from neurofed.transport.record_names import EVALUATE, ON_REQUEST
 from neurofed.v1.control_pb2 import ScoreSitesResponse
 from neurofed.v1.fleet_pb2 import Task
 from server.fleet.service import FleetService
-from server.fleet.site_tasks import SiteAnswers, ask_sites, list_sites
 from server.fleet.workers import SharedBlob, Worker
+from server.sites.asking import SiteAnswers, ask_sites, list_sites
 from server.sites.models import StoredModel, create_task
 from server.sites.rows import build_table
 

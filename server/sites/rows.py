@@ -14,8 +14,8 @@ from neurofed.scoring.paired import find_squares, word_gain
 from neurofed.scoring.scores import Evaluation
 from neurofed.transport import site_records
 from neurofed.v1.control_pb2 import ExchangedClasses, RunSpec, ScoreSitesResponse, SiteRow, SiteScore, WeakClass
-from server.fleet.site_tasks import SiteAnswers
 from server.rounds.evaluation import WorkerScores, combine_scores, read_scores
+from server.sites.asking import SiteAnswers
 from server.sites.models import StoredModel
 
 _WEAKEST_SHOWN: Final = 3

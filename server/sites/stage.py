@@ -17,9 +17,9 @@ from neurofed.transport import site_records
 from neurofed.transport.record_names import AT_SITES, COMPARED
 from neurofed.transport.site_records import ModelOrigin, format_origins
 from neurofed.v1.monitor_pb2 import LabelsChecked, PredictionsCounted, Snapshot
-from server.fleet.site_tasks import SiteAnswers, read_answers
 from server.rounds.evaluation import GlobalModel
 from server.rounds.stages import KeptModelStage, StageContext
+from server.sites.asking import SiteAnswers, read_answers
 from server.sites.rows import read_exchanged
 
 _MAX_LAYERS: Final = 1000

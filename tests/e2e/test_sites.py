@@ -4,6 +4,7 @@ import csv
 import json
 import os
 import signal
+import urllib.request
 
 import numpy as np
 import pytest
@@ -43,7 +44,8 @@ class Sites:
         monkeypatch.setenv("PYTHONPATH", install(self.folder / "site", PACKAGE), prepend=os.pathsep)
         if tls:
             self.run("provision", "init", "pki", *(part for name in tls for part in ("--worker", name)))
-        federation.start_server("--out", "runs", *(("--tls-dir", "pki/server") if tls else ()))
+        federation.start_server("--out", "runs", *(("--tls-dir", "pki/server") if tls else ("--http", "0")))
+        federation.address, _, self.page = federation.address.strip().partition("\n")
 
     def run(self, *arguments):
         done = self.federation.command(*arguments)
@@ -184,5 +186,8 @@ def test_the_sites_behind_a_relay_answer_while_a_run_trains(federation, monkeypa
     assert found == {
         "hall/a": (True, 12, 1), "hall/b": (True, 12, 1), "hall/wrong": (True, 12, 0), "hall/new": (False, 12, 1)
     }  # fmt: skip
+    url = f"{sites.page.rstrip('/')}/api/runs/good/sites?data=camera&other="
+    with urllib.request.urlopen(urllib.request.Request(url, b"", {"X-NeuroFed": "1"})) as response:
+        assert json.load(response)["rows"][2] == ["hall/new", "12", "accuracy 100.0 %", "20.7 to 100.0 %", ""]
     federation.wait_for("long", "round_aggregated", len(federation.events("long", "round_aggregated")) + 1)
     assert not federation.events("long", "task_failed")

@@ -241,4 +241,30 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             show=format_whole,
         ),
     ),
+    "sites": (
+        Table(
+            "Scores at real workers with TLS",
+            "measured",
+            ("data",),
+            {
+                "first_accuracy": "accuracy at the new sites",
+                "corrected_accuracy": "after the correction",
+                "sites_cpu_s": "CPU s of five sites",
+                "local_cpu_s": "CPU s of five local calls",
+                "cpu_ratio": "ratio",
+            },
+        ),
+        Table(
+            "Sites that are named for exchanged classes, on CIFAR-10 (JPEG), seeds 0, 1 and 2",
+            "measured",
+            ("preset", "split"),
+            {
+                "accuracy": "accuracy at the new sites",
+                "right_sites": "sites with right labels",
+                "false_alarms": "named",
+                "wrong_sites": "sites with exchanged classes",
+                "found": "found",
+            },
+        ),
+    ),
 }
