@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from neurofed.transport.site_records import ModelOrigin
+from worker.compat.contents import upgrade_contents
 from worker.data.loaded_history import choose_loaded_sides, list_earlier_states
 from worker.data.split_history import STATE_PREFIX, Contents, SplitHistory, find_history
 from worker.state import KEEP_RUNS, State, StateStore
@@ -50,6 +51,7 @@ def find_exposure(own: OwnData, contents: Contents, store: StateStore, name: str
         return Exposure({example.path for example in examples}, set())
     if own.rows:
         return Exposure(_list_unseen_loaded(own, history, list_earlier_states(runs, source, name)), set())
+    history = upgrade_contents(history, own.folder, contents)
     unseen = history.select_unseen(examples, contents, is_divided=own.is_divided)
     return Exposure(unseen, history.select_trained_contents(contents) if has_history else set())
 
