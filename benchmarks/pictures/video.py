@@ -1,9 +1,11 @@
 """`neurofed upscale` on real clips that are reduced by four, and five workers that train an upscaler on their clips.
 
 The clips are the 21 of `msvd_clips` and `ucf101_clips`: the middle 320 x 240 pixels of their first 16 frames. The small
-versions are stored without loss, and as H.264 like our results. The workers train on the clips of MSVD's `topics8`, and
-its 71 test clips score their model. The peer's loop runs our exported graph, and has our encoder settings. Both sides
-may use all cores, and their wall time includes loading the network. It takes about 20 CPU minutes.
+versions are stored without loss, and as H.264 like our results. The workers share each fourth training clip of MSVD's
+`topics8`, and its 71 test clips score their model.
+
+The peer's loop runs our exported graph, and has our encoder settings. Both sides may use all cores,
+and their wall time includes loading the network. It takes about 20 CPU minutes.
 
 python -m benchmarks.pictures.video [--quick] [--json FILE] [--keep FILE]
 
@@ -56,7 +58,7 @@ FEDERATED, MEMORY = "five workers", "memory"
 SPEEDS = {"speed, 80 x 60 pixels": (4, 240), "speed, 320 x 240 pixels": (1, 24)}
 """By how much the frames are reduced, and their number."""
 _FRAMES, _ROWS, _COLUMNS, _RATE = 16, 240, 320, 25
-_JUDGED_FRAMES, _TURNS = 4, 5
+_JUDGED_FRAMES, _TURNS, _WORKERS = 4, 5, 5
 _PRINT_PEAK = "from neurofed.cli import cli; cli(standalone_mode=False); print(open('/proc/self/status').read())"
 """The system's own figure for a child is at least the peak of its parent."""
 
@@ -156,11 +158,11 @@ def score(clips: Sequence[Sequence[Image]], work: Path, *, is_lossless: bool, mo
 def federate(work: Path, seed: int) -> Row:
     """The run never sees the test clips."""
     clips, parts, run = clip_sets.unpack(clip_sets.TOPICS, work), work / f"parts-{seed}", work / "runs" / str(seed)
-    command = [sys.executable, "-m", "neurofed"]
-    time_command([*command, "data", "split", str(clips / "train"), str(parts), "--workers=5", f"--seed={seed}"])
-    shutil.rmtree(parts / "test", ignore_errors=True)
+    for number, file in enumerate(sorted((clips / "train").rglob("*.mp4"))[::4]):
+        (folder := parts / f"worker-{(number + seed) % _WORKERS}").mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, folder)
     options = [f"--data={parts}", f"--seed={seed}", f"--out={run.parent}", f"--run-id={run.name}"]
-    cpu_s = time_command([*command, "simulate", "--workload=super-resolution", *options])
+    cpu_s = time_command([sys.executable, "-m", "neurofed", "simulate", "--workload=super-resolution", *options])
     scores = neurofed.evaluate(clips / "test", run=run).comparison
     assert scores is not None
     assert scores.shipped is not None
