@@ -1,8 +1,8 @@
 """`neurofed upscale` on real clips that are reduced by four, and five workers that train an upscaler on their clips.
 
 The clips are the 21 of `msvd_clips` and `ucf101_clips`: the middle 320 x 240 pixels of their first 16 frames. The small
-versions are stored without loss, and as H.264 like our results. The workers share each fourth training clip of MSVD's
-`topics8`, and its 71 test clips score their model.
+versions are stored without loss, and as H.264 like our results. The workers share 35 training clips, and about 75 test
+clips score their model. These are web videos of MSVD's `topics8`, or Weizmann's clips from one camera.
 
 The peer's loop runs our exported graph, and has our encoder settings. Both sides may use all cores,
 and their wall time includes loading the network. It takes about 20 CPU minutes.
@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
 from fractions import Fraction
 from functools import partial
-from itertools import cycle, islice, pairwise
+from itertools import cycle, islice, pairwise, product
 from pathlib import Path
 from typing import Any
 
@@ -54,7 +54,12 @@ from workloads.super_resolution.photos.resize import shrink
 
 SEEDS = (0, 1, 2)
 LOSSLESS, COMPRESSED, PERCEPTUAL = "small clips without loss", "small clips in H.264", "realesrgan, without loss"
-FEDERATED, MEMORY = "five workers", "memory"
+MEMORY = "memory"
+FEDERATED = {
+    "five workers, web videos": (clip_sets.TOPICS, 4, 1),
+    "five workers, one camera": (clip_sets.ACTIONS, 9, 2),
+}
+"""The set, and the strides at which its training clips and its test clips are taken."""
 SPEEDS = {"speed, 80 x 60 pixels": (4, 240), "speed, 320 x 240 pixels": (1, 24)}
 """By how much the frames are reduced, and their number."""
 _FRAMES, _ROWS, _COLUMNS, _RATE = 16, 240, 320, 25
@@ -155,19 +160,26 @@ def score(clips: Sequence[Sequence[Image]], work: Path, *, is_lossless: bool, mo
     return means | {"least_over_lanczos_db": min(row["over_lanczos_db"] for row in rows)}
 
 
-def federate(work: Path, seed: int) -> Row:
+def federate(work: Path, seed: int, name: str, stride: int, test_stride: int) -> Row:
     """The run never sees the test clips."""
-    clips, parts, run = clip_sets.unpack(clip_sets.TOPICS, work), work / f"parts-{seed}", work / "runs" / str(seed)
-    for number, file in enumerate(sorted((clips / "train").rglob("*.mp4"))[::4]):
-        (folder := parts / f"worker-{(number + seed) % _WORKERS}").mkdir(parents=True, exist_ok=True)
-        shutil.copy(file, folder)
-    options = [f"--data={parts}", f"--seed={seed}", f"--out={run.parent}", f"--run-id={run.name}"]
-    cpu_s = time_command([sys.executable, "-m", "neurofed", "simulate", "--workload=super-resolution", *options])
-    scores = neurofed.evaluate(clips / "test", run=run).comparison
+    clips, folder = clip_sets.unpack(name, work), work / f"{name}-{seed}"
+    for number, file in enumerate(sorted((clips / "train").rglob("*.mp4"))[::stride]):
+        _copy_clip(file, clips, folder / "parts" / f"worker-{(number + seed) % _WORKERS}")
+    for file in sorted((clips / "test").rglob("*.mp4"))[::test_stride]:
+        _copy_clip(file, clips, folder / "new")
+    options = [f"--data={folder / 'parts'}", f"--seed={seed}", f"--out={folder}", "--run-id=run"]
+    time_command([sys.executable, "-m", "neurofed", "simulate", "--workload=super-resolution", *options])
+    scores = neurofed.evaluate(folder / "new", run=folder / "run").comparison
     assert scores is not None
     assert scores.shipped is not None
     gains = {"over_round_0_db": scores.score - scores.shipped, "over_bicubic_db": scores.score - scores.baseline}
-    return {"psnr_db": scores.score, **gains, "run_cpu_s": cpu_s}
+    return {"psnr_db": scores.score, **gains}
+
+
+def _copy_clip(file: Path, clips: Path, folder: Path) -> None:
+    """Its name is its path below SPLIT/CLASS."""
+    folder.mkdir(parents=True, exist_ok=True)
+    shutil.copy(file, folder / "-".join(file.relative_to(clips).parts[2:]))
 
 
 def enlarge_in_loop(graph: bytes, source: Path, target: Path) -> None:
@@ -220,7 +232,7 @@ def list_targets(rows: Sequence[Row]) -> list[Row]:
             for variant in (LOSSLESS, COMPRESSED)
             for name, figure, limit in (("single frames", "over_images_db", 0), ("Lanczos", "over_lanczos_db", 0.5))
         ),
-        must("five workers: PSNR over round 0, dB", find(FEDERATED, "over_round_0_db"), ">=", 0.01),
+        *(must(f"{name}: PSNR over round 0, dB", find(name, "over_round_0_db"), ">=", 0.01) for name in FEDERATED),
         *(must(f"{name}: over a loop with ONNX Runtime", find(name, "speedup"), ">=", 1.5) for name in SPEEDS),
         must("peak memory for ten times the frames", find(MEMORY, "growth"), "<=", 1.1),
     ]
@@ -246,8 +258,8 @@ def main() -> None:
         add(MEMORY, partial(measure_memory, clips[-1], work, 4 if options.quick else 150))
         if not options.quick:
             add(PERCEPTUAL, partial(score, clips, work, is_lossless=True, model=str(find_weights(work, quick=False))))
-            for seed in SEEDS:
-                add(FEDERATED, partial(federate, work, seed), seed)
+            for (name, taken), seed in product(FEDERATED.items(), SEEDS):
+                add(name, partial(federate, work, seed, *taken), seed)
         for name, (factor, frames) in SPEEDS.items():
             add(name, partial(measure_speed, clips[-1], work, factor, 4 if options.quick else frames))
     rows = ledger.everything()

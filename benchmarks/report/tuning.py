@@ -68,7 +68,10 @@ TUNING: Final[Mapping[str, Tuning]] = {
     ),
     "pictures.pretrained": Tuning("validation data", "Validation images also choose the best worker alone."),
     "pictures.default_run": Tuning("nothing to choose", "The settings are not tuned."),
-    "pictures.video": Tuning("nothing to choose", "The settings are not tuned."),
+    "pictures.video": Tuning(
+        "nothing to choose",
+        "The settings are not tuned. The camera's clips were added after web videos had shown no gain.",
+    ),
     "pictures.denoise": Tuning(
         "validation data", "The detector and the denoiser were chosen on the other 170 photos, and on other pages."
     ),

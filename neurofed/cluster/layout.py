@@ -18,7 +18,10 @@ ONE_OFF_LABEL = "com.docker.compose.oneoff"
 VOLUMES = ("pki", "aggregator-tls", "worker-tls", "operator-tls", "monitoring-tls", "runs", "cache", "worker-state")
 DATA_MOUNT, DATA_NAME_VARIABLE = "/data", "NEUROFED_DATA_NAME"
 """Folder of private data in a worker's container, and the environment variable with its name."""
-AGGREGATOR_COMMANDS = ("submit", "runs", "monitor", "invite", "workers", "models", "use", "stop", "pause", "resume")
+AGGREGATOR_COMMANDS = (
+    *("submit", "runs", "monitor", "invite", "workers", "models", "use", "evaluate"),
+    *("stop", "pause", "resume"),
+)
 """Commands that need an aggregator, and get its address from the environment."""
 _NUMBERED_NAME = re.compile(r".*[-_](\d+)")
 

@@ -88,6 +88,7 @@ def test_each_command_with_an_address_finds_the_aggregator_in_containers():
     context = click.Context(cli)
     commands = {name: cli.get_command(context, name) for name in cli.list_commands(context)}
     with_address = {name for name, one in commands.items() if any("--address" in p.opts for p in one.params)}
-    assert with_address - {"doctor"} == set(AGGREGATOR_COMMANDS)
+    reading_the_runs_folder = {"compare", "export", "report"}
+    assert with_address - {"doctor", *reading_the_runs_folder} == set(AGGREGATOR_COMMANDS)
     compose = (Path(__file__).parents[4] / "deploy" / "compose.yaml").read_text()
     assert all(f"NEUROFED_{name.upper()}_ADDRESS: aggregator:9050" in compose for name in AGGREGATOR_COMMANDS)
