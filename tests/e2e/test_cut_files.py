@@ -97,7 +97,7 @@ def _begin_run(path):
 
 
 def _load_state(path):
-    state = StateStore(STATE).load("r", path.parent.name, int(path.stem.partition("-")[2]) + 1)
+    state = StateStore(path.parents[2]).load(path.parts[-3], path.parent.name, int(path.stem.partition("-")[2]) + 1)
     return state and state.round_number
 
 
@@ -138,6 +138,7 @@ READERS = {
     "*model.safetensors": lambda path: model_file.read(path).round_number,
     "state/r/begun": _begin_run,
     "state/r/*/round-*": _load_state,
+    "state/_sites/told-sets/*/round-*": _load_state,
     "state/files-*": lambda path: DeletionCounter(path).count_deleted(path.parent, {}),
     "state/labels-*": lambda path: CorrectionCounter(path).count_corrected(path.parent, {}),
     "state/own.key": _compute_digest,

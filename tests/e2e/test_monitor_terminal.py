@@ -85,7 +85,7 @@ def test_a_terminal_gets_the_next_step_after_monitor_and_submit(stage, tmux):
     tmux("new-session", "-d", "-x", "160", "-y", "60", "sh", "-c", f"{script}; echo left with $?; exec sleep 100")
     wait_until(lambda: "left with" in tmux("capture-pane", "-p"), "both commands")
     shown = tmux("capture-pane", "-p")
-    assert "neurofed export field-trial --model" in shown
+    assert f"neurofed export field-trial --address {stage.address} --model" in shown
     assert f"neurofed monitor {stage.address} second" in shown
 
 
