@@ -63,6 +63,10 @@ class SpikingNetwork(nn.Module):
             return self.coverage.list_missing()
         return [name.removeprefix("layers.") for name in find_uncounted_layers(self)]
 
+    def get_precision(self) -> str:
+        """The name of the number format in which the engines store values."""
+        return self._precision.name
+
     def set_precision(self, name: str) -> None:
         """Choose the number format in which the engines store values, see `neuro_engine.precision`.
 

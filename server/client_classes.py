@@ -38,8 +38,8 @@ def count_divided_classes(run: RunSpec, task: object) -> list[ClientClasses]:
     # Behind relays, the run's workers are not its partitions
     if adds_noise(run) or run.strategy == "tree" or not 0 < (count := len(task.classes)) <= MAX_CLASSES:
         return []
-    all_labels = np.asarray(getattr(task.data.train, "labels", ()))
-    if all_labels.shape != (len(task.data.train),) or all_labels.dtype.kind != "i":  # a user's task may have others
+    all_labels = np.asarray(task.data.train.labels)
+    if all_labels.ndim != 1 or all_labels.dtype.kind != "i":  # a user's task may have others
         return []
     parts = (all_labels[part] for part in task.partition_indices(run.workers)[:MAX_CLIENTS])
     return [

@@ -55,8 +55,7 @@ def evaluate(trainers: Trainers, on_model: ModelCallback, message: Message, cont
         answer: dict[str, Any] = {CAUSE: "it has not trained the personal layers of this model"}
         if personal or not trainer.initial_personal:
             folder = trainers.open_folder(task.data, context.node_config)
-            with trainer.as_in_predictions():
-                answer = score_site(trainer, {**arrays, **personal}, folder, task, state, context.node_config)
+            answer = score_site(trainer, {**arrays, **personal}, folder, task, state, context.node_config)
         # These scores are not among the metrics, which a run would log and average
         return Message(RecordDict({SITE: ConfigRecord(answer), METRICS: MetricRecord()}), reply_to=message)
 

@@ -11,7 +11,7 @@ from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
 from worker.trainer import LocalOptions, Trainer, compute_cost_metrics, load_chip, run_key
 from workloads import registry
-from workloads.training.parameters import state_arrays
+from workloads.training.parameters import load_state, state_arrays
 
 SETTINGS = {"train_clips": "48"}
 PARTS = 3
@@ -59,6 +59,20 @@ def test_the_same_task_gives_the_same_bits(arrays):
     assert _bits(arrays) == before
     assert list(first.arrays) == list(arrays)
     assert _bits(first.arrays) != before
+
+
+@pytest.mark.slow
+def test_a_worker_scores_the_network_of_predictions_and_trains_as_before(arrays):
+    trainer = Trainer(_config(), "core20_28nm")
+    trained = trainer.train(arrays, 1, PARTS, 1, _quiet).arrays
+    network = trainer.task.build_model()
+    load_state(network, trained)
+    expected = dict(trainer.task.score(network))
+    network.set_precision(trainer.task.precision)
+    assert dict(trainer.task.score(network)) != expected  # or else this test could not fail
+
+    assert dict(trainer.evaluate(trained)) == expected
+    assert _bits(trainer.train(arrays, 1, PARTS, 1, _quiet).arrays) == _bits(trained)
 
 
 def test_a_task_is_made_for_the_rounds_of_its_run():
