@@ -18,6 +18,8 @@ STEPS = "steps"
 REPEATED_STEPS, SKIPPED_STEPS = "repeated-steps", "skipped-steps"
 """Steps that overflowed float16 and were repeated with a smaller loss scale, and steps that changed no weight because
 their gradients stayed not finite. The cost includes every attempt. Zeros are left out. Counted."""
+ESTIMATED_STEPS = "estimated-steps"
+"""Steps that the meter did not watch, and that have the counts of a step near them. Zero is left out. Counted."""
 LOSS = "loss"
 """Mean loss of a worker's training, or of the global model on the test set. Measured."""
 TRAIN_LOSS = "train_loss"
@@ -141,7 +143,7 @@ CLIP = f"{PRIVACY}/clip"
 
 def complete_for_flower(metrics: Mapping[str, Any], loss_key: str = TRAIN_LOSS) -> dict[str, Any]:
     """The metrics of an update for Flower's strategies, which need the same names from all clients."""
-    return {loss_key: metrics[LOSS], REPEATED_STEPS: 0, SKIPPED_STEPS: 0, **metrics}
+    return {loss_key: metrics[LOSS], REPEATED_STEPS: 0, SKIPPED_STEPS: 0, ESTIMATED_STEPS: 0, **metrics}
 
 
 def subtract_backbone(metrics: Mapping[str, Any]) -> dict[str, Any]:

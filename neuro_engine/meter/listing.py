@@ -30,3 +30,8 @@ def list_parameters(module: nn.Module) -> dict[str, nn.Parameter]:
             if parameter is not None:
                 found.setdefault(id(parameter), (f"{path}.{name}".removeprefix("."), parameter))
     return dict(found.values())
+
+
+def is_compiled(module: nn.Module) -> bool:
+    """Whether `torch.compile` has wrapped this module itself."""
+    return "_orig_mod" in module._modules or module._compiled_call_impl is not None

@@ -25,7 +25,7 @@ from neuro_engine.meter.batch import Batch
 from neuro_engine.meter.counters import ProductCounter, SynapseCounter, Zeros
 from neuro_engine.meter.coverage import Audit, Coverage
 from neuro_engine.meter.forward_pass import BatchSize, ForwardPass
-from neuro_engine.meter.listing import list_modules, list_parameters
+from neuro_engine.meter.listing import is_compiled, list_modules, list_parameters
 from neuro_engine.meter.module_calls import Part, Role, intercept_calls, list_parts, shorten_name
 from neuro_engine.meter.neurons import NeuronLayer, Population
 from neuro_engine.meter.nonzeros import hide_operations, is_binary, sum_whole_numbers
@@ -88,9 +88,7 @@ class Recorder:
                 stack.callback(vars(layer).update, name=layer.name, analog_input=layer.analog_input)
                 path = shorten_name(self._module, name)
                 layer.name = self._coverage.owners.setdefault(path, path or "layer")
-            if any(
-                map(_is_compiled, list_modules(self._module).values())
-            ):  # compiled code calls no functions that a mode sees
+            if any(map(is_compiled, list_modules(self._module).values())):  # no mode sees its functions
                 stack.enter_context(torch.compiler.set_stance("force_eager"))
             stack.enter_context(intercept_calls(self._parts, self._handle_call))
             stack.callback(self._end_watch)
@@ -352,10 +350,6 @@ def _count_integer_spikes(module: nn.Module, output: object) -> None:
     if is_integer and isinstance(module.trace, Trace) and isinstance(output, Tensor):
         with hide_operations():
             module.trace.record(str(module.name), Engine.FP, EngineCount(spikes=sum_whole_numbers(output.abs())))
-
-
-def _is_compiled(module: nn.Module) -> bool:
-    return "_orig_mod" in module._modules or module._compiled_call_impl is not None
 
 
 def _has_matrix(module: nn.Module) -> bool:

@@ -37,6 +37,7 @@ _ADDED_METRICS: Final = frozenset(
     {
         *(metrics.ENERGY_J, metrics.BACKBONE_J, metrics.DRAM_BYTES, metrics.CYCLES, metrics.CHIP_S),
         *(metrics.OPS_DENSE, metrics.OPS_EXECUTED, metrics.STEPS, metrics.REPEATED_STEPS, metrics.SKIPPED_STEPS),
+        metrics.ESTIMATED_STEPS,
     }
 )
 """These metrics of a worker and their parts add up. Any other one keeps its last value."""

@@ -375,7 +375,14 @@ def _list_notes(snapshot: Snapshot) -> list[str]:
     if snapshot.examples_changed_round:
         lasting.append(describe_changed_examples(snapshot.examples_changed_round))
     dropped = [text for text in lasting if text not in snapshot.notes]
-    return [*dropped, *snapshot.notes]
+    return [*dropped, *snapshot.notes, *_describe_sample(snapshot)]
+
+
+def _describe_sample(snapshot: Snapshot) -> list[str]:
+    reported = [worker.metrics for view in snapshot.rounds for worker in view.workers]
+    steps, estimated = (sum(one.get(name, 0) for one in reported) for name in (metrics.STEPS, metrics.ESTIMATED_STEPS))
+    counted = f"the meter has counted {steps - estimated:.0f} of {steps:.0f} training steps"
+    return [f"the cost and the firing rates of the training are from a sample: {counted}"] if estimated else []
 
 
 def _options_to_dict(spec: RunSpec) -> JsonObject:

@@ -91,7 +91,7 @@ class LocalTraining:
     """What a worker trains with in one round. There are `steps` batches, or fewer if examples cannot be read.
 
     `own_step` replaces the forward pass, the backward pass and the update. It returns `loss` and other numbers.
-    `own_round` replaces the whole loop over the batches.
+    `own_round` replaces the whole loop over the batches. With `has_fixed_work`, the meter counts a sample of the steps.
     """
 
     optimizer: Optimizer
@@ -100,3 +100,4 @@ class LocalTraining:
     batches: Iterable[Batch]
     own_step: Callable[[Batch], Mapping[str, float]] | None = None
     own_round: Callable[[RoundHost], OwnResult] | None = None
+    has_fixed_work: bool = False

@@ -315,7 +315,9 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
         local = set(self.personal(model))
         constants = [name for name in self.constant_names(model) if name not in local]
         if not self.workload.own_loop:
-            return replace(training, batches=guard_batches(model, constants, training.batches))
+            batches = guard_batches(model, constants, training.batches)
+            is_fixed = self.findings.trial.has_fixed_work and self._has_one_shape(partition, partitions)
+            return replace(training, batches=batches, has_fixed_work=is_fixed)
 
         def read_batches() -> Iterator[Batch]:
             context = RoundContext(self.seed, partition, partitions, round_number)
@@ -335,6 +337,10 @@ class ModuleTask(DatasetTask[ModuleSettings, SpikingNetwork, Pair]):
                 return own_round(host)
 
         return replace(training, own_round=run)
+
+    def _has_one_shape(self, partition: int, partitions: int) -> bool:
+        train, indices = self.data.train, self._divide_once(partitions).indices[partition]
+        return not isinstance(train, Examples) or len({facts.shapes for facts in train.survey(indices.tolist())}) == 1
 
     def loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
         """The workload's loss, or else the cross-entropy."""

@@ -17,6 +17,7 @@ from neuro_engine.interop.adapted_module import OwnForwardNetwork
 from neuro_engine.interop.module_copy import find_reached_parameters, preserve_hook_lists
 from neuro_engine.interop.side_effects import are_identical, list_changes, read_memory
 from neuro_engine.layer_names import format_tensor_name
+from neuro_engine.meter.fixed_work import has_fixed_work
 from neuro_engine.meter.other_modules import watch_other_modules
 from neuro_engine.network import SpikingNetwork
 from neuro_engine.trace import Trace
@@ -42,12 +43,14 @@ class TrialResult:
         constant_names: the tensors of the network's `state_dict` that training does not write.
         takes_one_example: whether the module trains on a batch of one example. A batch norm may not.
         allows_loss_scale: whether a scaled loss gives the same training. It does not if a hook clips gradients.
+        has_fixed_work: whether the meter counts the module, and it does the same operations on all inputs of a shape.
         notes: how a run differs from a plain loop over the module.
     """
 
     constant_names: tuple[str, ...]
     takes_one_example: bool
     allows_loss_scale: bool
+    has_fixed_work: bool
     notes: tuple[str, ...]
 
 
@@ -80,6 +83,7 @@ def run_trial(
         if is_private(optimizer):
             create_optimizer(network)  # as in the next round. Opacus refuses to wrap a module again
         allows_loss_scale = scales_loss and _is_backward_linear(prepared, batch)
+        is_fixed = not own_round and _has_fixed_work(prepared, batch)
     except NeuroFedError:
         raise
     except Exception as error:  # the user's code may raise anything
@@ -90,7 +94,7 @@ def run_trial(
             f"{list_names(unsent)}: changes in training, but is neither averaged nor stored; if it matters, make it a "
             "buffer of float32"
         )
-    return TrialResult(watch.list_constants(), takes_one_example, allows_loss_scale, tuple(notes))
+    return TrialResult(watch.list_constants(), takes_one_example, allows_loss_scale, is_fixed, tuple(notes))
 
 
 @contextmanager
@@ -218,6 +222,14 @@ def _takes_one_example(prepared: PreparedModule) -> bool:
     except Exception:  # the user's code may raise anything
         return False
     return True
+
+
+def _has_fixed_work(prepared: PreparedModule, batch: Batch) -> bool:
+    if prepared.adapted.network.coverage is None:
+        return False
+    network = prepared.adapted.build_network()
+    with preserve_random_state(), preserve_hook_lists(network):
+        return has_fixed_work(network, batch.inputs)
 
 
 def _is_backward_linear(prepared: PreparedModule, batch: Batch) -> bool:
