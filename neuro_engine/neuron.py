@@ -154,12 +154,17 @@ def fire(
 
 
 def count_spikes(h: Tensor, threshold: float | Tensor, neuron: LIF) -> Tensor:
-    """The number of spikes that belongs to a stored membrane, in at least float32."""
+    """The number of spikes that belongs to a stored membrane, in at least float32. NaN does not fire."""
+    spikes = count_passed_thresholds(h, threshold, neuron)
+    return spikes if neuron.max_spikes == 1 else spikes.nan_to_num_()
+
+
+def count_passed_thresholds(h: Tensor, threshold: float | Tensor, neuron: LIF) -> Tensor:
+    """`count_spikes` for a membrane that is a number."""
     h = h.to(_compute_type(h.dtype))
     if neuron.max_spikes == 1:
         return (h >= threshold).to(h.dtype)
-    passed = ((h - threshold) / neuron.drop).floor_().add_(1).clamp_(max=neuron.max_spikes)
-    return passed.where(h >= threshold, 0.0)
+    return ((h - threshold) / neuron.drop).floor_().add_(1).clamp_(0, neuron.max_spikes)
 
 
 def above_threshold(h: Tensor, threshold: float | Tensor, neuron: LIF) -> Tensor:

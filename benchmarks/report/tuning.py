@@ -36,7 +36,7 @@ _SKEW: Final = (
 )
 _WITHOUT_SCORES: Final = (
     "aggregation binary_step chip_model exports inference interoperability links meter preset_step simulate "
-    "long_run simulate_ray train_step video_reading own_networks"
+    "long_run simulate_ray train_step video_reading own_networks whole_commands"
 )
 """Benchmarks of speed, cost or correctness."""
 

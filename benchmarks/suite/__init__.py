@@ -2,7 +2,7 @@
 
 from typing import Final
 
-WHOLE: Final = ("main_job", "paper_chip", "preset_step", "binary_step", "inference", "links")
+WHOLE: Final = ("main_job", "paper_chip", "preset_step", "binary_step", "inference", "whole_commands", "links")
 """Benchmarks that are repeated with their peers."""
 PRESETS: Final = ("suite.video", "suite.captions", "suite.images", "suite.skew", "suite.upscaling")
 """These keep their finished rows. All but `suite.skew` repeat only NeuroFed's own rows of a record, and README and

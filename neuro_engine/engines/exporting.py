@@ -7,12 +7,26 @@ stores them, always to the nearest.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
 import torch
 from torch import Tensor
 
 from neuro_engine.engines.forward import LayerSpec
 from neuro_engine.engines.storage import widen
-from neuro_engine.neuron import above_threshold, count_spikes
+from neuro_engine.neuron import above_threshold, count_passed_thresholds
+
+T = TypeVar("T")
+
+
+def compute_constant(compute: Callable[[], T]) -> T:
+    """Call a function whose result depends on no input. A graph then stores its tensors, and does not compute them."""
+    if not torch.jit.is_tracing():  # type: ignore[attr-defined, no-untyped-call]
+        return compute()
+    with ThreadPoolExecutor(1) as pool:  # a trace records only its own thread
+        return pool.submit(compute).result()
 
 
 def compute_current(x: Tensor, weight: Tensor, bias: Tensor | None, spec: LayerSpec) -> Tensor:
@@ -31,7 +45,7 @@ def compute_product(a: Tensor, b: Tensor, spec: LayerSpec) -> Tensor:
 def fire_once(h: Tensor, threshold: float | Tensor, spec: LayerSpec) -> tuple[Tensor, Tensor]:
     """See `stepping.fire_once`. torch's export to ONNX would swap the two outputs of its autograd function."""
     membrane = _round(h, spec)
-    spikes = count_spikes(membrane, threshold, spec.neuron).detach()
+    spikes = count_passed_thresholds(membrane, threshold, spec.neuron).detach()
     if spec.surrogate is not None and not torch.onnx.is_in_onnx_export():  # torch's own traces can be trained
         above = above_threshold(membrane, threshold, spec.neuron)
         spikes = spikes + (above - above.detach()) * spec.surrogate.derivative(above.detach())

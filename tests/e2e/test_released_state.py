@@ -44,6 +44,8 @@ def copy_runs(commit, folder):
 @pytest.mark.parametrize("commit", COMMITS.values())
 def test_each_stored_state_of_a_worker_loads(tmp_path, commit):
     files = list(copy_runs(commit, tmp_path).glob("*/state/worker-*/*/*/round-*.safetensors"))
+    for state in (RELEASED / commit).glob("state-*"):  # of workers that had joined an aggregator
+        files += shutil.copytree(state, tmp_path / state.name).glob("*/*/round-*.safetensors")
     assert files
     for file in files:
         store, run_id, name = StateStore(file.parents[2]), file.parents[1].name, file.parent.name

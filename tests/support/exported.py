@@ -26,6 +26,21 @@ def predict_alone(folder: Path, *files: Path) -> list[dict[str, object]]:
     return list(map(json.loads, done.stdout.splitlines()))
 
 
+def list_constant_nodes(folder: Path) -> list[str]:
+    """The operators that ONNX Runtime would run for each example, although they read only constants."""
+    import onnx
+    import onnxruntime
+
+    options = onnxruntime.SessionOptions()
+    options.graph_optimization_level = onnxruntime.GraphOptimizationLevel.ORT_ENABLE_BASIC
+    with tempfile.NamedTemporaryFile(suffix=".onnx") as file:
+        options.optimized_model_filepath = file.name
+        onnxruntime.InferenceSession(folder / "model.onnx", options)
+        graph = onnx.load(file.name).graph
+    constants = {"", *(tensor.name for tensor in graph.initializer)}
+    return [node.op_type for node in graph.node if constants.issuperset(node.input)]
+
+
 def _link_packages(requirements: list[str], site: Path) -> None:
     for requirement in map(Requirement, requirements):
         if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -23,6 +22,7 @@ from workloads.notices import warn_once
 from workloads.readers import images, videos
 from workloads.readers.images import (
     PILLOW_ERRORS,
+    PNG_OPTIONS,
     DecodedImage,
     create_ink_transform,
     decode_image,
@@ -41,9 +41,8 @@ _LOSSLESS = ("PNG", "TIFF", "BMP", "PPM", "TGA")
 _OPAQUE = ("BMP", "DIB", "JPEG", "PPM")
 """Formats without transparency."""
 _MAX_SIDES = {"GIF": 65535, "JPEG": 65500, "TGA": 65535, "WEBP": 16383}
-_SAVE_OPTIONS = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95, "exact": True}, "PNG": {"compress_type": zlib.Z_RLE}}
-"""Pillow's default quality would lose the detail that enlarging has won. Its default for PNG searches for repeated
-strings, which takes several times as long and finds few in an enlarged photo. `exact` keeps hidden colours."""
+_SAVE_OPTIONS = {"JPEG": {"quality": 95}, "WEBP": {"quality": 95, "exact": True}, "PNG": PNG_OPTIONS}
+"""Pillow's default quality would lose the detail that enlarging has won. `exact` keeps hidden colours."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -120,10 +120,9 @@ class PretrainedClassification(BackboneClassification[FeatureClassifier]):
         return scores
 
     def trace_backbone(self, partition: int, partitions: int) -> Trace | None:
-        images = self._train.read_source_batch(self.partition_indices(partitions)[partition].tolist())
-        if not images or self.settings.first_trained_stage == 1:
+        if self.settings.first_trained_stage == 1:
             return None
-        return self.frozen.trace(partial(self.extract_features, np.stack(images)), len(images))
+        return self._train.trace_first_batch(self.partition_indices(partitions)[partition].tolist(), self.frozen.trace)
 
     def apply_totals(self, model: FeatureClassifier, step: int, totals: Sums) -> None:
         if ridge := apply_example_totals(model.statistics, step, totals, balanced=self.settings.balances_head):

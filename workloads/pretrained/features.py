@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Sequence
+from itertools import islice
+from typing import cast
 
 import numpy as np
 
@@ -70,6 +72,23 @@ class FeatureDataset(Dataset[Labelled]):
             return trace(lambda: self._extract(array[None]), 1)
 
         return read_counts(self._files.find_path(index), read.cache_key, read.decode, count)
+
+    def trace_first_batch(
+        self, indices: Sequence[int], trace: Callable[[Callable[[], object], int], Trace]
+    ) -> Trace | None:
+        """The counts of `FrozenBackbone.trace` for `read_source_batch`. Those of files are cached. None without any."""
+        readable = list(islice((index for index in indices if self.read([index])), self._batch_size))
+
+        def count(*_first: Array) -> Trace:
+            arrays = np.stack(self.read_source_batch(readable))
+            return trace(lambda: self._extract(arrays), len(arrays))
+
+        if not (readable and self._files):
+            return count() if readable else None
+        first, *others = map(self._files.find_path, readable)
+        read, cache = cast(BatchDecode, self._files.decode), DiskCache.from_environment()
+        key = " ".join([read.cache_key, *(cache.locate(path, "").name for path in others)])
+        return read_counts(first, key, read.decode, count)
 
     def _compute(self, arrays: Array) -> Array:
         with self._counter.count(len(arrays)):

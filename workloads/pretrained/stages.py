@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Self, cast
 
 import torch
 from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
+from neuro_engine.engines.exporting import compute_constant
 from neuro_engine.kernels.choice import is_exporting
 from neuro_engine.layers import Chain
 from neuro_engine.models.pretrained.stages import run_stages
@@ -106,10 +106,7 @@ class TunedStages(PooledStages):
         return self._rounded.connect()
 
     def _round(self) -> RoundedStages:
-        if not is_exporting():
-            return RoundedStages(list(self.values()))
-        with ThreadPoolExecutor(1) as pool:  # a trace records only its own thread, and so gets the rounded weights
-            return pool.submit(RoundedStages, list(self.values())).result()
+        return compute_constant(lambda: RoundedStages(list(self.values())))
 
     def _save_to_state_dict(self, *arguments: Any) -> None:
         if not is_exporting():

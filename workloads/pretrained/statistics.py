@@ -21,6 +21,7 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 
 from neuro_engine.built_in import mark_workload_module
+from neuro_engine.engines.exporting import compute_constant
 from neuro_engine.kernels.choice import is_exporting
 from neurofed.errors import DataError, UpdateError
 from workloads.class_sizes import should_balance
@@ -141,12 +142,10 @@ class FeatureStatistics(nn.Module):
         return torch.cat([standardised[..., :end] @ rows.T for end, rows in self._unpack_whitening()], dim=-1)
 
     def _unpack_whitening(self) -> Iterator[tuple[int, Tensor]]:
-        """Blocks of rows, and the end of each. Copying whole rows is fastest, but ONNX has no overlapping views."""
+        """Blocks of rows, and the end of each. Copying whole rows is fastest."""
         packed = self.whitening
         if is_exporting():
-            for end, part, lower in _divide_triangle(self.features):
-                mask = lower.to(packed.device)
-                yield end, torch.zeros_like(mask, dtype=torch.float32).masked_scatter(mask, packed[part].float())
+            yield from compute_constant(lambda: list(self._unpack_whitening()))
             return
         starts = torch.arange(self.features, device=packed.device).cumsum(0)
         for first in range(0, self.features, _BLOCK_ROWS):

@@ -30,6 +30,8 @@ from .image_repair import complete_jpeg, strip_png_metadata
 if TYPE_CHECKING:
     from PIL.ImageCms import ImageCmsTransform
 
+PNG_OPTIONS: dict[str, Any] = {"compress_type": zlib.Z_RLE}
+"""Pillow's default searches for repeated strings. That takes several times as long, and finds few in a photo."""
 Bytes = NDArray[np.uint8]
 ENDINGS = (
     *(".apng", ".avif", ".bmp", ".dds", ".dib", ".fits", ".gif", ".heic", ".heif", ".hif", ".j2c", ".j2k", ".jfif"),

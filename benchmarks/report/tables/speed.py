@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from benchmarks.report.derived_rows import average
 from benchmarks.report.result_table import Rows, Table, format_hundredths, format_whole
 
 
@@ -159,6 +160,23 @@ TABLES: Final[Mapping[str, Sequence[Table]]] = {
             "measured",
             ("seed",),
             {"accuracy": "converted, in `federate`", "hand_accuracy": "the original, in the plain loop"},
+        ),
+        Table(
+            "Error of a run's figures on MNIST if the meter counts a sample, mean of three seeds",
+            "measured",
+            ("variant",),
+            {"energy_error": "energy", "rate_error": "firing rate"},
+            only={"part": "sample"},
+            show="{:.2%}".format,
+            derive=average("part", "variant"),
+        ),
+    ),
+    "whole_commands": (
+        Table(
+            "CPU time of a command, or of a photo in the classifier",
+            "measured",
+            ("subject", "input"),
+            {"ours_s": "ours, s", "other_s": "the other, s", "ratio": "median ratio"},
         ),
     ),
     "video_reading": (

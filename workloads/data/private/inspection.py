@@ -1,4 +1,4 @@
-"""Opens every file of a folder in the same way as a run does, and leaves the results in the cache for that run."""
+"""Opens every file of a folder as a run does. What it has read whole stays in the cache for that run."""
 
 from __future__ import annotations
 
@@ -113,7 +113,10 @@ def _read_with_thumbnail(
     if is_video(path) and not is_image:
         with share_decoders(), Video(path, 4 * THUMBNAIL_SIDE) as video:
             video.announce(partial(video.select_indices, _THUMBNAIL_FRAMES))
-            content = decode_file(cache, path, read) if read else None
+            if decode_frames := getattr(read, "decode_frames", None):  # its features take 20 times as long
+                content = decode_frames(path)
+            else:
+                content = decode_file(cache, path, read) if read else None
             return content, create_thumbnail(*video.sample_frames(_THUMBNAIL_FRAMES)), video.scaler.upright_size
     content = read(path) if read else None
     if is_image:

@@ -13,7 +13,7 @@ from ..events.frames import Floats
 from ..host import DataError
 from ..motion.change import FRAME_FORMAT, MIN_STEP_S, ChangeMeter
 from ..opencv import import_opencv
-from ..videos import Bytes, VideoWindow
+from ..videos import Bytes, DecodedVideo, VideoWindow
 from .other_people import remove_bystanders, remove_passer_by
 
 if TYPE_CHECKING:
@@ -73,14 +73,21 @@ class ChangeReader:
         views = (changes, remove_passer_by(changes, frames), remove_bystanders(changes))
         return np.stack([self._condense(view) for view in views if view is not None])
 
+    def decode_frames(self, path: Path) -> None:
+        """Decode the frames that reading a video takes, with its errors and warnings. Nothing is computed of them."""
+        with FRAME_FORMAT.open(path) as video:
+            self.sample_frames(video.as_window())
+
+    def sample_frames(self, window: VideoWindow) -> DecodedVideo:
+        """Evenly spaced frames, with their black bars."""
+        window.select_indices(1, following=1)  # refuses a video of one frame
+        length_s = min(window.end_s, window.video.length_s) - window.start_s
+        return window.video.read_spaced(choose_step_s(length_s), window.start_s, window.end_s)
+
     def _measure_changes(self, window: VideoWindow) -> tuple[Bytes, Bytes]:
         """Evenly spaced frames, and the change of each."""
-        video = window.video
-        window.select_indices(1, following=1)  # refuses a video of one frame
-        length_s = min(window.end_s, video.length_s) - window.start_s
-        step_s = choose_step_s(length_s)
-        padded, times_s = video.read_spaced(step_s, window.start_s, window.end_s)
-        frames = video.scaler.remove_bars(padded)
+        padded, times_s = self.sample_frames(window)
+        frames = window.video.scaler.remove_bars(padded)
         return frames, ChangeMeter().measure_clip(frames, times_s.tolist())
 
     def _condense(self, changes: Bytes) -> Bytes:

@@ -61,6 +61,10 @@ class JointReader:
         with FRAME_FORMAT.open(path) as video:
             return np.append(*self.read_window(video.as_window()))
 
+    def decode_frames(self, path: Path) -> None:
+        """See `ChangeReader.decode_frames`. The frames of the changes lie all over the video."""
+        self.changes.decode_frames(path)
+
     def read_window(self, window: VideoWindow) -> tuple[Bytes, Bytes]:
         """The results of both readers, from one pass over a part of a video that is open in `FRAME_FORMAT`."""
         in_colour = window.open_in_format(self.frames.frame_format)

@@ -83,6 +83,11 @@ class ViewReader:
         with self.frame_format.open(path) as video:
             return self.read_window(video.as_window())
 
+    def decode_frames(self, path: Path) -> None:
+        """See `ChangeReader.decode_frames`."""
+        with self.frame_format.open(path) as video:
+            self._sample_pairs(video.as_window())
+
     def announce_window(self, window: VideoWindow) -> None:
         """`Video.announce` for `read_window`."""
         video, start_s, end_s = window

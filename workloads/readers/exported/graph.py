@@ -28,6 +28,7 @@ class Graph:
     def __init__(self, path: Path, threads: int = 0) -> None:
         options = onnxruntime.SessionOptions()
         options.intra_op_num_threads, options.log_severity_level = threads, _ONLY_ERRORS
+        options.add_session_config_entry("session.force_spinning_stop", "1")  # files are read between the calls
         self._session = onnxruntime.InferenceSession(path, options, ["CPUExecutionProvider"])
         metadata = self._session.get_modelmeta().custom_metadata_map
         self.reader = decode_input(metadata["reader"])

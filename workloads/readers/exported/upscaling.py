@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 from PIL import Image as Pillow
 
-from ..images import Bytes, decode_image, open_image, reduce_grey
+from ..images import PNG_OPTIONS, Bytes, decode_image, open_image, reduce_grey
 from ..videos import is_video_file
 from .graph import Graph
 from .inputs import TileInput
@@ -45,7 +45,7 @@ def write_enlarged(graph: Graph, path: Path, target: Path, progress: Callable[[i
     if not is_video_file(path):
         image = enlarge_file(graph, path)
         with create_draft() as draft:
-            image.save(draft, "PNG")
+            image.save(draft, "PNG", **PNG_OPTIONS)
         return
     enlarge = partial(enlarge_frame, factor=tiles.scale, iter_parts=partial(_iter_tiles, graph))
     enlarge_video(path, target, create_draft, tiles.scale, enlarge, denoise=tiles.denoise, progress=progress)

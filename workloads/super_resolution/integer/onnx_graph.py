@@ -52,12 +52,13 @@ def add_graph(g: GraphBuilder, graph: ConvGraph, x: str) -> str:
             parts = [g("Slice", maps[source], [start], [stop], [1]) for source, start, stop in node.sources]
             x = g("Concat", *parts, axis=1)
         whole, step, bias = round_conv(conv, graph.find_input_limit(conv))
-        x = g("Conv", x, whole * step, bias, pads=[node.side // 2] * 4)
+        rounds_down = node.max_spikes and not isinstance(conv, SignedConv)  # its bias has the half that rounds
+        x = g("Conv", x, whole * step, bias + 0.5 if rounds_down else bias, pads=[node.side // 2] * 4)
         if node.skip:
             x = g("Add", x, maps[node.skip])
         if isinstance(conv, SignedConv):
             x = g("PRelu", x, conv.slopes.view(-1, 1, 1))
-            x = g("Mul", g("Sign", x), _add_neurons(g, g("Abs", x), node.max_spikes))
+            x = g("Mul", g("Sign", x), _add_neurons(g, g("Add", g("Abs", x), 0.5), node.max_spikes))
         elif node.max_spikes:
             x = _add_neurons(g, x, node.max_spikes)
         maps[name] = x
@@ -65,4 +66,5 @@ def add_graph(g: GraphBuilder, graph: ConvGraph, x: str) -> str:
 
 
 def _add_neurons(g: GraphBuilder, current: str, max_spikes: int) -> str:
-    return g("Floor", g("Add", g("Clip", current, 0.0, float(max_spikes)), 0.5))
+    """`current` is too high by a half."""
+    return g("Floor", g("Clip", current, 0.0, float(max_spikes)))

@@ -3,6 +3,7 @@
 import shlex
 from pathlib import Path
 
+import numpy as np
 import pytest
 from click.testing import CliRunner
 from PIL import Image
@@ -57,23 +58,20 @@ def test_check_without_a_workload_chooses_as_a_run_does(write, arguments, chosen
     assert invoke(f"data check {arguments}").endswith(f"neurofed run --data parts {chosen}\n")
 
 
-def test_check_opens_videos_of_classes_for_all_streams_of_fused(monkeypatch):
+def test_check_finds_the_errors_of_clips_without_their_features(monkeypatch):
     write_folder(Path("clips"), write_video, 2, 2)
+    from support.grey_videos import write_grey
+
     from workloads.readers.clips.changes import ChangeReader
     from workloads.readers.clips.views import ViewReader
 
     Path("clips/captions.csv").unlink()
-    opened = []
+    write_grey(next(Path("clips").glob("train/*/")) / "still.mp4", np.zeros((1, 32, 32), np.uint8))
     for reader in (ChangeReader, ViewReader):
-
-        def note_and_read(self, window, read=reader.read_window):
-            opened.append(type(self).__name__)
-            return read(self, window)
-
-        monkeypatch.setattr(reader, "read_window", note_and_read)
+        monkeypatch.delattr(reader, "read_window")
     result = CliRunner().invoke(cli, ["data", "check", "clips"], catch_exceptions=False)
-    assert "the folder has 4 clips of 2 classes: using --workload videos --preset fused\n" in result.stderr
-    assert sorted(opened) == 4 * ["ChangeReader"] + 4 * ["ViewReader"]
+    assert "the folder has 5 clips of 2 classes: using --workload videos --preset fused\n" in result.stderr
+    assert "the video has only one frame" in " ".join(result.stdout.split())
 
 
 def test_check_says_why_it_cannot_choose():

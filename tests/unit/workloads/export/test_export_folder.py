@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 from PIL import Image
-from support.exported import predict_alone, run_alone
+from support.exported import list_constant_nodes, predict_alone, run_alone
 from support.predict import stored_run
 from support.pythons import find_python
 
@@ -54,6 +54,7 @@ def test_an_image_model_is_checked_on_the_users_files_but_keeps_none(photos):
         assert not file.stat().st_mode & 0o077
         assert file.is_dir() or b"secret-" not in file.read_bytes()
     assert_same_answers(photos)
+    assert list_constant_nodes(FOLDER) == []
     done = run_alone(FOLDER, "--check", "mine/broken.png", photos[0])
     assert (done.returncode, len(done.stdout.splitlines())) == (1, 2)
     assert done.stderr.startswith("mine/broken.png: cannot be read as an image")

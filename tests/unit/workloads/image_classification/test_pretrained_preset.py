@@ -3,6 +3,7 @@
 import json
 import logging
 from dataclasses import replace
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -10,9 +11,12 @@ import torch
 from click.testing import CliRunner
 from PIL import Image
 from support.backbones import write_tiny_resnet
+from support.exported import list_constant_nodes
 
 from neuro_engine.chip import Chip
 from neuro_engine.kernels.integer_check import choose_instructions
+from neurofed.api import trained_model
+from neurofed.api.exporting import write_onnx
 from neurofed.api.local_run import prepare_local_run
 from neurofed.cli import cli
 from neurofed.cli.hardware.target import load_target
@@ -155,6 +159,26 @@ def test_features_are_computed_once_for_each_file_size_and_fit(values, tmp_path,
         batches.clear()
         read_all(prepare(values, folder, **changes))
         assert sum(batches) == 24
+
+
+@pytest.mark.slow
+def test_the_backbone_is_counted_again_only_for_other_files(values, tmp_path, batches):
+    folder = write_photos(tmp_path, 2)
+    first = list(prepare(values, folder).trace_backbone(0, 1))
+    batches.clear()
+    assert list(prepare(values, folder).trace_backbone(0, 1)) == first
+    assert not batches
+    for file in sorted(folder.glob("train/*/0.png")):
+        Image.new("RGB", (9, 9)).save(file)
+        assert list(trace := prepare(values, folder).trace_backbone(0, 1)) != first
+        first = list(trace)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("changes", [{}, {"train_stages": "1"}])
+def test_its_graph_computes_no_constant(values, photos, tmp_path, changes):
+    model = trained_model.read(Path(write_model(prepare(values, photos, **changes), tmp_path / "m.safetensors")))
+    assert list_constant_nodes(write_onnx(model, tmp_path / "m.onnx").folder) == []
 
 
 @pytest.mark.slow

@@ -21,9 +21,11 @@ need("av", "video")
 @pytest.mark.parametrize(
     ("preset", "checks"),
     [
-        ("fine-tuned", True),
-        *(pytest.param(preset, True, marks=pytest.mark.drill) for preset in ("fused", "loose")),
-        pytest.param("pretrained", False, marks=pytest.mark.drill),
+        ("fine-tuned", False),
+        *(
+            pytest.param(preset, preset == "loose", marks=pytest.mark.drill)
+            for preset in ("fused", "loose", "pretrained")
+        ),
     ],
 )
 def test_only_the_first_command_decodes_the_clips(tmp_path, preset, checks):

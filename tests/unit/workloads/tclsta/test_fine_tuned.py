@@ -14,7 +14,7 @@ from PIL import Image
 from support.backbones import write_tiny_resnet
 from support.common import need
 from support.decoding import record_decoding
-from support.exported import predict_alone, run_alone
+from support.exported import list_constant_nodes, predict_alone, run_alone
 from support.gestures import CLASSES, add_walker, draw_gesture, draw_scene, draw_wall, to_bytes
 from support.tiny_xclip import TINY_LAYOUT, write_tiny_xclip
 
@@ -268,6 +268,7 @@ def run_towers_in_onnx(monkeypatch):
 def test_an_export_chooses_the_view_and_finds_the_actions_without_neurofed(preset, request, monkeypatch, tmp_path):
     run = request.getfixturevalue(preset)
     folder = write_onnx(load(run), tmp_path / "model.onnx").folder  # its own check compares with torch's tower
+    assert list_constant_nodes(folder) == []
     run_towers_in_onnx(monkeypatch)
     crossed = write(tmp_path / "crossed.mp4", add_walker(draw_gesture("up")))
     assert len(ChangeReader.from_settings(load(run).settings)(crossed)) > 1
