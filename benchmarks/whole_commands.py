@@ -146,7 +146,7 @@ def iter_jobs(work: Path, *, quick: bool) -> Iterator[tuple[str, str, Callable[.
         photo = write_mosaic(tiles, side, work / f"mosaic-{side}.jpg")
         yield _UPSCALER, "a photo of {} x {} pixels".format(*Image.open(photo).size), partial(measure_upscaler, photo)
     for name, count in (
-        {clip_sets.DIGITS: 4}.items() if quick else {clip_sets.TOPICS: 30, clip_sets.EXERCISES: 200}.items()
+        {clip_sets.DIGITS: 24}.items() if quick else {clip_sets.TOPICS: 30, clip_sets.EXERCISES: 200}.items()
     ):
         clips = copy_some(clip_sets.unpack(name, work) / "train", "*.mp4", count, work / f"some-clips-{count}")
         yield _CHECK, f"{len(list(clips.glob('*/*')))} clips of {name}", partial(measure_check, clips)

@@ -170,8 +170,8 @@ def test_the_backbone_is_counted_again_only_for_other_files(values, tmp_path, ba
     assert not batches
     for file in sorted(folder.glob("train/*/0.png")):
         Image.new("RGB", (9, 9)).save(file)
-        assert list(trace := prepare(values, folder).trace_backbone(0, 1)) != first
-        first = list(trace)
+        earlier, first = first, list(prepare(values, folder).trace_backbone(0, 1))
+        assert first != earlier
 
 
 @pytest.mark.slow
