@@ -22,7 +22,7 @@ from support.docker import (
     need_engine,
     wait_until,
 )
-from support.folders import CLASSES, write_image, write_video
+from support.folders import CLASSES, exchange_classes, write_image, write_video
 from support.testbed.processes import free_port
 
 pytestmark = [pytest.mark.e2e, pytest.mark.drill, pytest.mark.timeout(900)]
@@ -96,6 +96,18 @@ def test_from_a_folder_of_videos_to_a_prediction(shell, files, tmp_path):
     assert (files / "report.html").read_text().startswith("<!doctype html>")
     assert "new.avi: right" in shell("docker compose run --rm cli predict new.avi --model actions.safetensors")
     assert {path.stat().st_uid for path in files.rglob("*")} == {OWNER}
+
+
+def test_the_service_cli_names_a_site_with_exchanged_classes(shell, files):
+    command, site = (
+        "docker compose run --rm cli evaluate --data own --run actions --json",
+        files / "video-parts/worker-2",
+    )
+    exchange_classes(site)
+    scores = [one["scores"][0] for one in json.loads(shell(command))["sites"]]
+    exchange_classes(site)
+    assert sorted(one["exchanged"] or [] for one in scores) == [[], [], [], [], sorted(CLASSES)]
+    assert [one["scores"][0]["exchanged"] for one in json.loads(shell(command))["sites"]] == [None] * 5
 
 
 def serve_snapshot(shell, path):

@@ -8,7 +8,7 @@ import urllib.request
 
 import numpy as np
 import pytest
-from support.folders import CLASSES, write_image
+from support.folders import CLASSES, exchange_classes, write_image
 from support.hues import PACKAGE, install
 
 import neurofed
@@ -27,11 +27,6 @@ def write_person(folder, person, count=12):
         place = folder / CLASSES[index % 2] / f"person{person:02}"
         place.mkdir(parents=True, exist_ok=True)
         write_image(place / str(index), CLASSES[index % 2], rng)
-
-
-def exchange(folder):
-    for old, new in (("left", "spare"), ("right", "left"), ("spare", "right")):
-        (folder / old).rename(folder / new)
 
 
 def read_files(folder):
@@ -86,7 +81,7 @@ def test_each_site_has_a_row_and_a_wrong_one_is_named(federation, monkeypatch):
     for person, name in enumerate(names, 1):
         for other in range(20, 30) if name == "new" else [person]:
             write_person(folder / name, other, 4 if name == "new" else 12)
-    exchange(folder / "wrong")
+    exchange_classes(folder / "wrong")
     workers = {name: sites.join(name) for name in names[:3]}
     report = sites.train("good", "--workers", "3")
     (warning,) = (one["text"] for one in report["warnings"] if one["kind"] == "exchanged-classes")
@@ -127,7 +122,7 @@ def test_each_site_has_a_row_and_a_wrong_one_is_named(federation, monkeypatch):
     assert "wrong-labels-camera-good.csv lists the examples" in federation.log_of(workers["wrong"])
     assert "person0" not in json.dumps(summary)
 
-    exchange(folder / "wrong")
+    exchange_classes(folder / "wrong")
     write_person(folder / "a", 11)
     write_person(folder / "new", 12, 1)
     workers["b"].send_signal(signal.SIGSTOP)
@@ -170,7 +165,7 @@ def test_the_sites_behind_a_relay_answer_while_a_run_trains(federation, monkeypa
     relay = (folder / "relay").read_text()
     for person, name in enumerate(("a", "b", "wrong", "new"), 1):
         write_person(folder / name, person)
-    exchange(folder / "wrong")
+    exchange_classes(folder / "wrong")
     for name in ("a", "b", "wrong"):
         sites.join(name, address=relay)
     tree = ("--strategy", "tree", "--workers", "1")

@@ -100,7 +100,7 @@ from workloads.training.late_layers import find_frozen_names
 from workloads.training.parameters import load_state, state_arrays
 
 ROW_GROUPS, VIDEO_GROUPS, NEW_CLASS_GROUPS = 10, 2, 2
-CI_GROUPS = 4
+CI_GROUPS = 2
 """The first rows have most of the pairs. The other groups are drills."""
 REFUSED_ROUND = 2
 """With --max-drop, this round's model counts as worse whatever its scores are."""

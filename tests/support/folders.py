@@ -82,6 +82,12 @@ def write_folder(folder, write, train, test, seed=0):
         (folder / "captions.csv").write_text("\n".join(captions) + "\n")
 
 
+def exchange_classes(folder):
+    """Give the folders of the two classes each other's names."""
+    for old, new in (("left", "spare"), ("right", "left"), ("spare", "right")):
+        (folder / old).rename(folder / new)
+
+
 def write_parts(folder, write, sizes, *, test_data=False):
     """The folder of `--data NAME=FOLDER`: a worker for each number of examples, and the aggregator's test data."""
     for worker, size in enumerate(sizes):
