@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import csv
 import shutil
-import zlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -86,19 +85,6 @@ def splice(name: str, work: Path, seed: int) -> Path:
     with (partial / TIMES_FILE).open("w", newline="") as stream:
         csv.writer(stream).writerows(rows)
     return partial.rename(folder)
-
-
-def link_with_pauses(file: Path, link: Path, limits_s: tuple[float, float]) -> None:
-    """Link to a copy of a spliced clip with a noisy pause at each end, whose lengths are drawn between these limits."""
-    copy = file.resolve().parents[4].joinpath(f"pauses of {limits_s} s", *file.parts[-3:])
-    if not copy.exists():
-        rng = np.random.default_rng(zlib.crc32("/".join(file.parts[-3:]).encode()))
-        clip = read_grey(file)
-        shapes = [(round(RATE * length_s), *clip.shape[1:]) for length_s in rng.uniform(*limits_s, 2)]
-        before, after = (_NOISE_LEVELS * rng.standard_normal(shape, np.float32) for shape in shapes)
-        write_grey(copy, np.concatenate([clip[0] + before, clip, clip[-1] + after]))
-    link.parent.mkdir(parents=True, exist_ok=True)
-    link.symlink_to(copy)
 
 
 def _get_class(file: Path) -> str:

@@ -25,7 +25,7 @@ from benchmarks.report.repeated_targets import drop_repeated_targets, list_repea
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import CHAPTERS, TABLES
 from benchmarks.report.tuning import TUNING
-from benchmarks.suite import SUITE
+from benchmarks.suite import FINISHED_STUDIES, SUITE
 from benchmarks.support.figures import TEMPLATES
 from neurofed.report import parts
 from neurofed.report.charts import bar_chart
@@ -114,7 +114,7 @@ def render_records(found: Sequence[Result]) -> str:
         "# Records",
         "",
         "A *record* is a stored study, such as a baseline, a long run or an ablation.",
-        "We repeat a record when its code changes, and not for each release.",
+        "We repeat a record when its code changes, unless its study is finished.",
         "So the table below names the versions that measured each one. `make report` writes this page.",
         "",
         "[The report](report.md) has the benchmarks that each release repeats.",
@@ -168,6 +168,8 @@ def _render_result(result: Result, found: Sequence[Result]) -> list[str]:
     name = result["name"]
     command = f"PYTHONPATH=tests python -m drills.{name}" if _is_drill(name) else f"python -m benchmarks.{name}"
     about = f"The command is `{command}`, and [the results file]({result['folder']}/{name}.json) has all rows."
+    if name in FINISHED_STUDIES:
+        about += f" This study is finished, so check out commit {FINISHED_STUDIES[name]} for its program."
     if repeats := " and ".join(map(_link_section, list_repeats(found, name))):
         about += f" The suite repeats the main rows in {repeats}, and the README and the manual quote those."
     lines = ["", f"### {name}", "", _read_summary(name), "", about, "", _provenance(result)]

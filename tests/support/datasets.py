@@ -7,9 +7,6 @@ import shutil
 import subprocess
 import sys
 import tarfile
-import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -39,32 +36,6 @@ class LabelledImages(NamedTuple):
         return (self.pixels[chosen] - 120.0) / 64.0, self.labels[chosen]
 
 
-def load_cifar10(quick: bool) -> tuple[str, LabelledImages, LabelledImages]:
-    """The data's name, the training images and the test images. With `quick`, enlarged digits stand in."""
-    if quick:
-        digits = load_digits()
-        pixels = torch.tensor(np.kron(digits.images[:, None] * 15, np.ones((1, 3, 4, 4)))).byte()
-        labels = torch.tensor(digits.target)
-        return "digits", LabelledImages(pixels[:640], labels[:640]), LabelledImages(pixels[-100:], labels[-100:])
-    archive = cifar10_archive()
-    if not archive.is_file():
-        raise SystemExit(f"there is no {archive}: set NEUROFED_DATA, or use --quick")
-    found = {}
-    with tarfile.open(archive) as tar:
-        for member in tar:
-            if member.name.endswith(".jpg") and (file := tar.extractfile(member)):
-                found[Path(member.name).parts[-3:]] = np.asarray(Image.open(file).convert("RGB"))
-    classes = sorted({name for _, name, _ in found})
-
-    def part(split: str) -> LabelledImages:
-        keys = sorted(key for key in found if key[0] == split)
-        keys = [keys[n] for n in np.random.default_rng(0).permutation(len(keys))]
-        pixels = torch.from_numpy(np.stack([found[key] for key in keys])).permute(0, 3, 1, 2)
-        return LabelledImages(pixels, torch.tensor([classes.index(name) for _, name, _ in keys]))
-
-    return "CIFAR-10 (JPEG)", part("train"), part("test")
-
-
 def read_mnist(name: str, header_bytes: int) -> Tensor:
     """The bytes of a file of MNIST's test set, after its header."""
     path = data_folder() / "video" / "mnist_t10k" / f"t10k-{name}-ubyte.gz"
@@ -74,28 +45,6 @@ def read_mnist(name: str, header_bytes: int) -> Tensor:
 
 
 FOLDS = 5
-
-
-@contextmanager
-def nmnist_folds() -> Iterator[list[Path]]:
-    """Folders of the folds. Each has another fifth in `Test`. Empty if NEUROFED_DATA does not have the recordings."""
-    archive = data_folder() / "video/nmnist_small/train.tar.gz"
-    if not archive.is_file():
-        print(f"there are no recordings in {archive}: set NEUROFED_DATA")
-        yield []
-        return
-    with tempfile.TemporaryDirectory() as folder:
-        base = Path(folder)
-        extract_archive(archive, base / "all")
-        lines = (base / "all" / "train1K.txt").read_text().splitlines()
-        listed = [tuple(map(int, line.split())) for line in lines if not line.startswith("#")]
-        roots = [base / f"fold{fold}" for fold in range(FOLDS)]
-        for fold, root in enumerate(roots):
-            for n, (index, digit) in enumerate(listed):
-                place = root / ("Test" if n % FOLDS == fold else "Train") / str(digit) / f"{index:05}.bs2"
-                place.parent.mkdir(parents=True, exist_ok=True)
-                place.hardlink_to(base / "all" / f"{index}.bs2")
-        yield roots
 
 
 def write_digits(folder: Path, classes: int = 10) -> Path:

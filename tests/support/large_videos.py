@@ -52,7 +52,6 @@ class Camera(NamedTuple):
 
 
 FULL_HD = Camera("libx264", 1920, 1080, 16)
-ULTRA_HD = Camera("libx265", 3840, 2160, 24)
 
 
 def join_videos(path: Path, parts: Iterable[Path]) -> Path:
@@ -73,9 +72,3 @@ def join_videos(path: Path, parts: Iterable[Path]) -> Path:
                         container.mux(packet)
                 start += round(source.frames / RATE / source.time_base)
     return path
-
-
-def decode_with_pyav(path: Path) -> int:
-    """Decode all frames, and only count them."""
-    with av.open(str(path)) as container:
-        return sum(1 for _ in container.decode(video=0))

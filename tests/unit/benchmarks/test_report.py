@@ -22,7 +22,7 @@ from benchmarks.report.repeated_targets import REPEATED_TARGETS
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
 from benchmarks.report.tuning import TUNING
-from benchmarks.suite import PRESETS, SUITE
+from benchmarks.suite import FINISHED_STUDIES, PRESETS, SUITE
 from neurofed.cli import bench, cli
 from neurofed.errors import MachineError, UnknownNameError
 
@@ -250,7 +250,7 @@ def test_an_installed_package_says_where_the_benchmarks_are(tmp_path: Path, monk
 
 def test_bench_knows_every_benchmark_with_results_and_no_shared_part(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
-    names = [result["name"] for result in writer.load_results()]
+    names = [result["name"] for result in writer.load_results() if result["name"] not in FINISHED_STUDIES]
     result = CliRunner().invoke(cli, ["bench", "--json", *names])
     assert json.loads(result.output) == [{"name": name} for name in names]
     assert isinstance(CliRunner().invoke(cli, ["bench", "support"]).exception, UnknownNameError)

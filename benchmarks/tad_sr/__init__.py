@@ -1,1 +1,0 @@
-"""The study of TAD-SR: does each of its losses make a spiking student perceptually better?"""
