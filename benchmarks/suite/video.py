@@ -22,20 +22,25 @@ def measure_gestures(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bo
     return rows, [must("gestures, accuracy", mean_of(rows, gestures.OURS), ">=", gestures.LEAST_ACCURACY)]
 
 
-def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
-    """All rows and targets."""
+def measure_exercises(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
+    """The rows and the target of `fused`."""
     if quick:
         return fusion.measure(ledger, work, seeds, quick)
-    rows, targets = measure_gestures(ledger, work, seeds, quick)
-    for seed in seeds:
-        key, job = fusion.create_job(EXERCISES, work, seed)
-        rows.append(ledger.once({"part": "fusion", **key}, job, needed=True))
-    targets.append(must("exercises, accuracy", mean_of(rows, fusion.FUSED), ">=", fusion.LEAST_ACCURACY[EXERCISES]))
-    return rows, targets
+    jobs = (fusion.create_job(EXERCISES, work, seed) for seed in seeds)
+    rows = [ledger.once({"part": "fusion", **key}, job, needed=True) for key, job in jobs]
+    return rows, [must("exercises, accuracy", mean_of(rows, fusion.FUSED), ">=", fusion.LEAST_ACCURACY[EXERCISES])]
 
+
+def measure(ledger: Ledger, work: Path, seeds: Sequence[int], quick: bool) -> tuple[list[Row], list[Row]]:
+    """All rows and targets."""
+    (rows, targets), (more_rows, more_targets) = (part(ledger, work, seeds, quick) for part in _PARTS.values())
+    return [*rows, *more_rows], [*targets, *more_targets]
+
+
+_PARTS = {"gestures": measure_gestures, "exercises": measure_exercises}
 
 if __name__ == "__main__":
     parser = make_parser(__doc__)
-    parser.add_argument("--gestures", action="store_true", help="measure only the gestures")
+    parser.add_argument("--only", choices=_PARTS, help="measure only this set")
     options = parser.parse_args()
-    repeat_rows("video", __doc__, "real_video", measure_gestures if options.gestures else measure, options)
+    repeat_rows("video", __doc__, "real_video", _PARTS.get(options.only, measure), options)
