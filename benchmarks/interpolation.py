@@ -27,13 +27,13 @@ from support.patch_moments import sum_moments
 from support.places import data_folder
 from support.results import finish, must
 
+from benchmarks.support.lca import LcaCoder
 from benchmarks.support.ledger import Ledger, Row, make_parser
 from neuro_engine.chip import Chip
 from workloads.data.image_files import Image
 from workloads.data.image_metrics import psnr, ssim
 from workloads.data.resampling import box, lanczos3, triangle
 from workloads.interpolation.api import convert_like, interpolate, interpolate_with_kernel
-from workloads.interpolation.lca import LcaCoder
 from workloads.interpolation.options import Options
 from workloads.interpolation.prior import CLASSES, Coder, Prior, encode_closed_form
 from workloads.settings import override

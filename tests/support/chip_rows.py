@@ -10,10 +10,53 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from neuro_engine.cost.rows import WORD_BITS, Bits, Ints, lockstep_cycles, word_counts, word_cycles
+from neuro_engine.cost.rows import WORD_BITS
 
 PIPELINE_CYCLES = 3
 """Cycles of a job besides those of its units: fetch and load of the first unit, accumulation of the last operand."""
+
+Bits = NDArray[np.bool_]
+Ints = NDArray[np.integer]
+
+
+def word_counts(bits: Bits, word_bits: int = WORD_BITS) -> NDArray[np.int64]:
+    """Number of set bits in each word of the bitmaps, along the last axis. The last word is padded with zeros."""
+    padding = [(0, 0)] * (bits.ndim - 1) + [(0, -bits.shape[-1] % word_bits)]
+    words = np.pad(bits, padding).reshape(*bits.shape[:-1], -1, word_bits)
+    return np.asarray(np.count_nonzero(words, axis=-1), np.int64)
+
+
+def word_cycles(counts: Ints, empty_word_cycles: int = 1) -> NDArray[np.int64]:
+    """Cycles of a row for units with `counts` non-zeros each."""
+    return np.where(counts > 0, counts, empty_word_cycles).astype(np.int64)
+
+
+def lockstep_cycles(counts: Ints, queue_depth: int = 0, empty_word_cycles: int = 1) -> NDArray[np.int64]:
+    """Cycles of a group of rows that share the operands of a unit, such as the weights of a word's channels.
+
+    The group holds the operands of `queue_depth + 1` units. A row may start unit i when all rows have finished unit
+    i - queue_depth - 1. With a depth of 0 the rows run in lock-step: a unit takes as long as its slowest row. If the
+    depth is at least the number of units, the group takes as long as the row with the most work. New operands arrive
+    in the cycle in which the oldest are dropped, one unit per cycle, so no row waits for them.
+
+    Args:
+        counts: non-zeros, as (..., rows, units).
+        queue_depth: number of units that a row may be ahead of the slowest row.
+        empty_word_cycles: cycles of a unit without non-zeros.
+
+    Returns:
+        Cycles of shape (...), without those that fill and empty the pipeline.
+    """
+    cycles = word_cycles(counts, empty_word_cycles)
+    if queue_depth == 0:
+        return np.asarray(cycles.max(axis=-2).sum(axis=-1))
+    row_done = np.zeros(cycles.shape[:-1], np.int64)
+    all_done = np.zeros((cycles.shape[-1] + 1, *cycles.shape[:-2]), np.int64)
+    for unit in range(cycles.shape[-1]):
+        given_up = all_done[max(0, unit - queue_depth)]  # entry i: when all rows are done with the first i units
+        row_done = np.maximum(row_done, given_up[..., None]) + cycles[..., unit]
+        all_done[unit + 1] = row_done.max(axis=-1)
+    return np.asarray(all_done[-1])
 
 
 @dataclass(frozen=True, slots=True, eq=False)

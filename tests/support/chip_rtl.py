@@ -17,8 +17,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from neuro_engine.cost.rows import Bits
-from support.chip_rows import RowWork, bp_row, fp_group, wg_row
+from support.chip_rows import Bits, RowWork, bp_row, fp_group, wg_row
 
 Bug = tuple[str, str, str]
 """A bug to insert: a file of the rows, code in this file, and the wrong code that replaces it."""

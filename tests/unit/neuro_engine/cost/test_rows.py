@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 from numpy.typing import NDArray
-from support.chip_rows import PIPELINE_CYCLES, bp_row, fp_group, wg_row
+from support.chip_rows import PIPELINE_CYCLES, bp_row, fp_group, lockstep_cycles, wg_row, word_counts, word_cycles
 
-from neuro_engine.cost.rows import expected_lockstep_cycles, lockstep_cycles, word_counts, word_cycles
+from neuro_engine.cost.rows import expected_lockstep_cycles
 
 
 def _bits(text: str) -> NDArray[np.bool_]:
@@ -124,9 +124,7 @@ def test_words_that_are_alike_lose_nothing(density: float, cycles: int, queue_de
 
 def test_what_cannot_be_is_rejected() -> None:
     with pytest.raises(ValueError, match="an empty word, got 0"):
-        word_cycles(np.zeros(3, np.int64), 0)
-    with pytest.raises(ValueError, match="queue depth of at least 0, got -1"):
-        lockstep_cycles(np.zeros((2, 3), np.int64), -1)
+        expected_lockstep_cycles(0.5, empty_word_cycles=0)
     with pytest.raises(ValueError, match=r"from 0 to 1, got 1\.5"):
         expected_lockstep_cycles(1.5)
     with pytest.raises(ValueError, match="queue depth of at least 0, got -1"):

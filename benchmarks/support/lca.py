@@ -23,7 +23,6 @@ from typing import Literal
 import torch
 from torch import Tensor, nn
 
-from neuro_engine.built_in import mark_workload_module
 from neuro_engine.chip import Chip
 from neuro_engine.cost import Cost, cost
 from neuro_engine.engines.function import run_synapse
@@ -42,7 +41,6 @@ _ORTHONORMAL_TOLERANCE = 1e-3
 """Entries of G - 1 up to this size count as rounding errors."""
 
 
-@mark_workload_module
 class AnalogueLca(EngineLayer):
     """Leaky membranes with graded outputs: (1, B, d) to codes (B, m).
 

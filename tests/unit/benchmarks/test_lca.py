@@ -1,10 +1,10 @@
 import pytest
 import torch
 
+from benchmarks.support.lca import LcaCoder
 from neuro_engine.chip import Chip
 from neuro_engine.trace import Engine, TensorClass
 from workloads.interpolation.dictionaries import code_thresholds, soft_threshold
-from workloads.interpolation.lca import LcaCoder
 from workloads.interpolation.prior import encode_closed_form
 
 CHIP = Chip.load("core20_28nm")
