@@ -205,6 +205,8 @@ class RunRequest:
     def _check_arguments(self, provided: Workload[Any] | None, stack: contextlib.ExitStack) -> _Prepared:
         workload, preset, resume, options = self.workload, self.preset, self.resume, dict(self.options)
         _check_switches(self.progress, self.baselines)
+        if options.get("initial") and preset is None and isinstance(workload, str):
+            workload, preset = _follow_initial(Path(self.out), str(options["initial"]), workload)
         name = getattr(workload, "name", workload)
         _require_known_options(options, name)
         data_name, data_folder = _split_data_option(self.data)
@@ -272,6 +274,16 @@ def _connect_to_ray(address: str | None, devices: Sequence[str]) -> contextlib.A
     from neurofed.simulation.on_ray.connection import connect
 
     return connect(address or "", devices)
+
+
+def _follow_initial(runs: Path, initial: str, workload: str) -> tuple[str, str | None]:
+    """The workload and the preset of a run that names no preset. The default workload counts as not named."""
+    from server.models.origin import choose_like, read_local_origin
+
+    chosen = choose_like(
+        read_local_origin(runs, initial), None if workload == spec.DEFAULT_WORKLOAD else workload, None
+    )
+    return chosen.get("workload", workload), chosen.get("preset")
 
 
 def _choose_preset(workload: object, settings: Settings | None, data_folder: Path | None) -> str:

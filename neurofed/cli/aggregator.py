@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib.util
 import json
 import os
@@ -16,8 +17,10 @@ from neuro_engine.extras import install_command
 from neurofed import units
 from neurofed.api.options import require_portable_chip
 from neurofed.api.run_folder import list_runs
+from neurofed.cli import numbers
 from neurofed.cli.data.choice import (
     choose_demo_preset,
+    choose_like_initial,
     choose_options_for_boards,
     choose_preset_for_data,
     choose_workload_of_preset,
@@ -44,12 +47,14 @@ from neurofed.cli.options import (
 )
 from neurofed.cli.run_file import merge_settings, run_file_argument
 from neurofed.client import AggregatorClient
-from neurofed.errors import ConfigError, DataError, StorageError, UnreachableError
+from neurofed.errors import ConfigError, DataError, RunNotFoundError, StorageError, UnreachableError
 from neurofed.events.fold import advance
 from neurofed.events.log import summarize_log, to_json_line
 from neurofed.events.summary import energy_j, one_line, run_entry_to_dict
 from neurofed.options.data_faults import explain_missing_data, format_data_faults, list_data_faults
+from neurofed.options.model_choice import split_model_choice
 from neurofed.options.own_data import list_offers, require_data_name
+from neurofed.options.spec import MODEL_FILE_SUFFIX
 from neurofed.scoring.best import format_score, get_score_title
 from neurofed.security.options import Security
 from neurofed.storage.run_folder import EVENTS_FILE
@@ -83,6 +88,8 @@ def submit(
     options["settings"] = merge_settings(run_file, options["settings"])
     if is_default("workers"):
         options["workers"] = read_fleet_size(options["workers"])
+    if options["initial"]:
+        options |= _follow_initial(options, address, security)
     if needs_workload(options):
         data_name = require_data_name(options["data"])
         with AggregatorClient(address, security) as client:
@@ -109,6 +116,24 @@ def submit(
     if not as_json:
         target = name if is_default("address") else f"{address} {name}"
         _suggest_next_step(f"to watch the run: {format_command(f'monitor {target}')}")
+
+
+def _follow_initial(options: dict[str, Any], address: str, security: Security) -> dict[str, Any]:
+    """The options that the initial model decides. The data still decide the number of workers."""
+    from server.models.origin import Origin, read_file_origin
+
+    initial, counts_workers = options["initial"], needs_workload(options) and is_default("workers")
+    origin = None
+    if initial.endswith(MODEL_FILE_SUFFIX):
+        origin = read_file_origin(Path(initial).expanduser())
+    else:
+        with AggregatorClient(address, security) as client, contextlib.suppress(RunNotFoundError):  # `submit` says it
+            earlier = client.snapshot(split_model_choice(initial)[0]).spec
+            origin = Origin(earlier.workload, earlier.preset)
+    chosen: dict[str, Any] = choose_like_initial(options, origin)
+    if chosen and counts_workers and (offers := _fetch_offers(address, security, options["data"])):
+        chosen["workers"] = len(offers)
+    return chosen
 
 
 def _fetch_offers(address: str, security: Security, data_name: str) -> list[DataOffer]:
@@ -223,12 +248,17 @@ def pause(run_id: str, address: str, security: Security) -> None:
 
 @click.command()
 @click.argument("run_id")
+@click.option(
+    "--min-workers",
+    type=numbers.WORKERS,
+    help="Continue with so many workers: from now on, a round needs this many updates. Default: the run's value.",
+)
 @address_option
 @security_options
-def resume(run_id: str, address: str, security: Security) -> None:
-    """Continue RUN_ID after its last saved round. The run may be paused, stopped or failed."""
+def resume(run_id: str, min_workers: int | None, address: str, security: Security) -> None:
+    """Continue RUN_ID after its last saved round. The run may be paused, stopped or failed, or wait for workers."""
     with AggregatorClient(address, security) as client:
-        client.resume(run_id)
+        client.resume(run_id, min_workers=min_workers or 0)
 
 
 @click.command()

@@ -15,7 +15,7 @@ from neurofed.api.held_out_samples import add_held_out_samples
 from neurofed.api.local_run import LocalRun
 from neurofed.api.run_folder import open_stored_run
 from neurofed.cli.baselines import run_baselines
-from neurofed.cli.data.choice import choose_demo_preset, choose_options, choose_workload_of_preset
+from neurofed.cli.data.choice import choose_demo_preset, choose_like_initial, choose_options, choose_workload_of_preset
 from neurofed.cli.data.options import split_local_data_option
 from neurofed.cli.options import is_default, pop_chip, split_chips
 from neurofed.cli.run_file import merge_settings
@@ -41,19 +41,25 @@ class RunEnd(NamedTuple):
 
 
 def split_options(
-    options: Mapping[str, Any], run_file: Mapping[str, str], resumed: Path | None, *, counts_workers: bool
+    options: Mapping[str, Any], run_file: Mapping[str, str], out: Path, resume: str | None, *, counts_workers: bool
 ) -> tuple[dict[str, Any], tuple[str, ...], Path | None]:
     """The options for `to_spec`, with the run file's settings; the workers' chips; and the folder of their data.
 
     Args:
         options: those of the command.
         run_file: the settings of its run file.
-        resumed: the folder of the run that it continues, if any.
+        out: the folder of runs.
+        resume: the run that it continues, if any.
         counts_workers: whether the folder of the data may decide the number of workers.
     """
+    resumed = out / resume if resume else None
     of_run = {**options, "settings": merge_settings(run_file, options["settings"])}
     name, folder = split_local_data_option(options["data"])
     of_run["data"] = name or (_name_data(folder, resumed) if folder else "")
+    if options["initial"] and not resumed:
+        from server.models.origin import read_local_origin
+
+        of_run |= choose_like_initial(of_run, read_local_origin(out, options["initial"]))
     if folder and not resumed:
         of_run |= choose_options(of_run, folder, counts_workers=counts_workers)
     of_run |= choose_workload_of_preset(of_run)

@@ -65,9 +65,7 @@ def run(
     if not (as_json or only_checks):
         click.echo("preparing the run")  # loading torch and reading the data can take half a minute
     device = find_devices(device)
-    options, chips, data_folder = split_options(
-        options, run_file, out / resume if resume else None, counts_workers=is_default("workers")
-    )
+    options, chips, data_folder = split_options(options, run_file, out, resume, counts_workers=is_default("workers"))
     local_run = prepare_local_run(
         to_spec(options),
         chips,

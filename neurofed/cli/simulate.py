@@ -117,8 +117,8 @@ def simulate(
     if resume:
         require_only_resume("out", "processes", "ray", "device", "as_json", "data", "baselines")
         spec.require_run_id(resume)
-    resumed, counts_workers = out / resume if resume else None, is_default("workers") and not clients
-    options, chips, data_folder = split_options(options, run_file, resumed, counts_workers=counts_workers)
+    counts_workers = is_default("workers") and not clients
+    options, chips, data_folder = split_options(options, run_file, out, resume, counts_workers=counts_workers)
     warn_of_options(*TIMEOUTS, reason="on simulated clients: --deadline-s limits their time")
     warn_of_options("join_timeout_s", reason="on simulated clients, unless the final head refit waits for a client")
     if clients and clients != options["workers"]:

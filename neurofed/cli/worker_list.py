@@ -136,6 +136,7 @@ def _format_worker(entry: WorkerEntry) -> str:
 def _format_invitation(row: JsonObject) -> str:
     age = "" if row["contact_age_s"] is None else f"{units.duration(row['contact_age_s'])} ago"
     details = [
+        "upgrades installed boards" if row["is_upgrade"] else "",
         f"{row['used']} of {row['uses']} used" if row["uses"] > 1 else "",
         f"expires in {units.duration(max(0.0, row['expires_unix_s'] - time.time()))}",
         row["data_name"],

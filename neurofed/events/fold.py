@@ -17,7 +17,7 @@ from neurofed.compat.presets import find_earlier_preset
 from neurofed.events.costs import add_seconds
 from neurofed.events.merging import is_merge_due, merge_rounds, show_round
 from neurofed.events.preparation import describe_download
-from neurofed.events.summary import EVALUATED_BY_WORKERS, find_evaluator, is_over, one_line
+from neurofed.events.summary import EVALUATED_BY_WORKERS, TRAINING_STATES, find_evaluator, is_over, one_line
 from neurofed.events.upgrades import describe_changed_examples, describe_upgrade, find_version
 from neurofed.options.cost_rule import CostRule
 from neurofed.options.plan import has_finished_model, read_plan
@@ -48,6 +48,8 @@ _ENDS_OF_TASK: Final = frozenset(
 _ENDS_OF_PREPARATION: Final = frozenset(
     {"frozen_file_pinned", "workers_awaited", "run_started", "run_paused", "run_finished"}
 )
+_ENDS_OF_DOWNTIME: Final = frozenset({"run_resumed", "run_started"})
+"""A run that was training before such an event had lost its process."""
 
 
 def fold(snapshot: Snapshot, event: Event) -> None:
@@ -61,9 +63,11 @@ def fold(snapshot: Snapshot, event: Event) -> None:
     """
     if event.seq <= snapshot.seq:
         return
+    kind = event.WhichOneof("payload")
+    if snapshot.state in TRAINING_STATES and kind not in _ENDS_OF_DOWNTIME:
+        snapshot.training_s += max(0.0, event.time_unix_s - snapshot.updated_unix_s)
     snapshot.seq = event.seq
     snapshot.updated_unix_s = event.time_unix_s
-    kind = event.WhichOneof("payload")
     reducer = _REDUCERS.get(kind) if kind else None
     if reducer:
         reducer(snapshot, getattr(event, str(kind)))
@@ -579,7 +583,10 @@ def _set_wait_condition(snapshot: Snapshot, wait: monitor_pb2.RunPaused) -> None
     snapshot.until_unix_s, snapshot.until_upgraded = wait.until_unix_s, wait.until_upgraded
 
 
-def _on_run_resumed(snapshot: Snapshot, _: monitor_pb2.RunResumed) -> None:
+def _on_run_resumed(snapshot: Snapshot, event: monitor_pb2.RunResumed) -> None:
+    if event.min_workers:
+        snapshot.spec.min_workers = event.min_workers
+        _add_note(snapshot, f"{_format_round_prefix(snapshot)}resumed with --min-workers {event.min_workers}")
     if snapshot.state == control_pb2.RUN_STATE_PAUSING:
         snapshot.state = control_pb2.RUN_STATE_RUNNING
     else:

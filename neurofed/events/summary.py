@@ -40,6 +40,8 @@ EVALUATED_BY_WORKERS, EVALUATED_BY_AGGREGATOR = "workers", "aggregator"
 MAX_MESSAGE_CHARS: Final = 1000
 """Where a message from another machine is cut. Errors end with their advice, so the longest must fit."""
 
+TRAINING_STATES: Final = frozenset({control_pb2.RUN_STATE_RUNNING, control_pb2.RUN_STATE_PAUSING})
+
 _SPACES: Final = re.compile(r"[ \t-\r\x85\u2028\u2029]+")
 _FINAL_RUN_STATES: Final = frozenset(
     {control_pb2.RUN_STATE_COMPLETED, control_pb2.RUN_STATE_STOPPED, control_pb2.RUN_STATE_FAILED}

@@ -237,11 +237,10 @@ def _list_usable_models(run: JsonObject) -> list[JsonObject]:
 
 
 def _choose_common_metric(reports: Sequence[JsonObject]) -> str:
-    """The metric to compare by: one that all runs have."""
-    wanted = [metrics.ACCURACY, *(report["headline"] for report in reports)]
-    return next(
-        (name for name in wanted if all(name in report["final"]["metrics"] for report in reports)), metrics.LOSS
-    )
+    """The metric to compare by: one that all runs with a score have. A failed or queued run has no say."""
+    scored = [report for report in reports if report["headline"] in report["final"]["metrics"]]
+    wanted = [metrics.ACCURACY, *(report["headline"] for report in scored)] if scored else []
+    return next((name for name in wanted if all(name in report["final"]["metrics"] for report in scored)), metrics.LOSS)
 
 
 def _make_unique_labels(run_ids: Sequence[str]) -> list[str]:

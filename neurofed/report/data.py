@@ -353,6 +353,7 @@ def _describe_run(snapshot: Snapshot) -> JsonObject:
         "model_bytes": snapshot.model_bytes,
         "started_unix_s": snapshot.started_unix_s,
         "updated_unix_s": snapshot.updated_unix_s,
+        "training_s": snapshot.training_s,
         "until_examples": snapshot.until_examples or None,
         "until_unix_s": finite(snapshot.until_unix_s) or None,
         "until_workers": snapshot.until_workers or None,

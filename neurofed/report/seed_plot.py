@@ -61,7 +61,7 @@ class StudyFigure(NamedTuple):
 def draw_study(data: JsonObject) -> StudyFigure:
     """The figure of a result of `compare_runs`. The groups are numbered, so that it also works without colours."""
     headline = data["headline"]
-    title, show = _name_axis(headline), tables.get_metric_formatter(headline)
+    title = _name_axis(headline)
     on_axis, ceiling = tables.get_axis_formatter(headline), tables.get_axis_ceiling(headline)
     means = [group["mean"] for group in data["groups"]]
     knows_links = all(mean["total_j"] is not None for mean in means if mean["energy_j"] is not None)
@@ -71,7 +71,7 @@ def draw_study(data: JsonObject) -> StudyFigure:
         if cost != ("energy_j" if knows_links else "total_j") and (spreads := _list_spreads(data, cost))
     ]
     legend = [
-        (one_line(f"{index + 1}: {name}. {_describe_group(group, show)}", 1000), name_colour(index))
+        (one_line(f"{index + 1}: {name}. {_describe_group(group, headline)}", 1000), name_colour(index))
         for index, (name, group) in enumerate(zip(name_groups(data), data["groups"], strict=True))
     ]
     return StudyFigure(charts, legend, _CAPTION if charts else _NO_SCORE)
@@ -196,9 +196,14 @@ def _list_spreads(data: JsonObject, cost: str) -> list[Spread]:
     return spreads
 
 
-def _describe_group(group: JsonObject, show: Callable[[float | None], str]) -> str:
+def _describe_group(group: JsonObject, headline: str) -> str:
+    score, show = get_score_title(headline), tables.get_metric_formatter(headline)
+    if group["mean"]["value"] is None:
+        return f"It has no {score}, and is not drawn."
     seeds = units.format_quantity(len(group["seeds"]), "seed")
-    text = f"{format_spread(group, 'value', show)} with {seeds}. Kept round: {format_kept_rounds(group)}."
+    text = (
+        f"The {score} is {format_spread(group, 'value', show)} with {seeds}. Kept round: {format_kept_rounds(group)}."
+    )
     for name, figure in (("Round 0", "initial"), ("Last round", "last")):
         if group["mean"][figure] is not None:
             text += f" {name}: {show(group['mean'][figure])}."

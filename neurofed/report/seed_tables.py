@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import itertools
 import json
 import math
 import re
@@ -201,12 +202,12 @@ def format_text(data: JsonObject) -> str:
 
 
 def list_group_remarks(data: JsonObject) -> list[str]:
-    """What a reader of the tables must know: other data or versions, missed targets, and a kept round 0."""
+    """What a reader of the tables must know: the metric, other data or versions, missed targets, a kept round 0."""
     discarding = {run["name"] for run in data["runs"] if run["rounds"] and not run["kept_round"]}
     missing = {run["name"] for run in data["runs"] if data["target"] and run["target_round"] is None}
-    remarks = []
-    if facts := [name for name in DATA_FACTS if name in data["different"]]:
-        values = "; ".join(f"{name}: {_list_distinct(data['different'][name])}" for name in facts)
+    remarks = _list_metric_remarks(data)
+    if facts := _list_different_data(data):
+        values = "; ".join(f"{name}: {_list_distinct(own)}" for name, own in facts.items())
         remarks.append(f"The runs have different data ({values}). Runs on other data are not averaged.")
     if versions := data["different"].get("version") or data["different"].get("commit"):
         remarks.append(f"The runs are of different versions of NeuroFed: {_list_distinct(versions)}.")
@@ -219,6 +220,26 @@ def list_group_remarks(data: JsonObject) -> list[str]:
                 f"With {name}, {who} kept the model of round 0. That score is from before the training, but the "
                 "costs include the training."
             )
+    return remarks
+
+
+def _list_different_data(data: JsonObject) -> dict[str, list[object]]:
+    """The facts of their data in which the runs differ. A run that has not begun does not know its data."""
+    has_begun = [run["rounds"] or run["value"] is not None for run in data["runs"]]
+    facts = {name: list(itertools.compress(data["different"].get(name, ()), has_begun)) for name in DATA_FACTS}
+    return {name: values for name, values in facts.items() if len(set(values)) > 1}
+
+
+def _list_metric_remarks(data: JsonObject) -> list[str]:
+    """Which runs lack the compared metric, and why it is not the runs' own score."""
+    title, remarks = get_score_title(data["headline"]), []
+    scores = dict.fromkeys(get_score_title(run["headline"]) for run in data["runs"] if run["score"] is not None)
+    if len(scores) > 1:
+        remarks.append(f"The runs have different scores ({', '.join(scores)}), so they are compared by their {title}.")
+    elif not scores and any(run["value"] is not None for run in data["runs"]):
+        remarks.append(f"No run has a score, so they are compared by their {title}.")
+    if lacking := [f"{run['name']} ({run['state']})" for run in data["runs"] if run["value"] is None]:
+        remarks.append(f"The figure leaves out the runs that have no {title}: {', '.join(lacking)}.")
     return remarks
 
 

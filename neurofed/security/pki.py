@@ -371,7 +371,9 @@ class Pki:
         """The join tokens and invitations with which a new worker can enrol."""
         revoked = self.list_revoked()
         stores = (self.ca.tokens, InvitationFolder(self._root / "server").tokens)
-        return [record for store in stores for record in store.list_records() if record.is_open(revoked)]
+        return [
+            record for store in stores for record in store.list_records() if record.name and record.is_open(revoked)
+        ]
 
     def list_issued(self) -> list[Peer]:
         """The holders of the authority's certificates, and after them the boards that the aggregator has enrolled."""

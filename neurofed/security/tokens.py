@@ -99,6 +99,11 @@ class TokenRecord:
         return self.token_hash[:_SERIAL_DIGITS].lstrip("0")
 
     @property
+    def title(self) -> str:
+        """The name under which an operator sees it, and withdraws it."""
+        return self.name or "upgrade"
+
+    @property
     def is_spent(self) -> bool:
         """Whether no further worker can enrol with it."""
         return len(self.holders) >= self.uses
@@ -109,8 +114,8 @@ class TokenRecord:
         return datetime.now(UTC) > self.expires
 
     def is_open(self, revoked: Container[str]) -> bool:
-        """Whether a new worker can enrol with it."""
-        return bool(self.name) and not (self.is_spent or self.has_expired or self.serial in revoked)
+        """Whether a board can still use it, to enrol or to upgrade."""
+        return not (self.is_spent or self.has_expired or self.serial in revoked)
 
 
 def hash_secret(secret: str) -> str:

@@ -275,4 +275,4 @@ def _describe_failure(error: Exception) -> str:
     _LOG.warning("a task failed: %s", error, exc_info=not isinstance(error, NeuroFedError))
     if is_shortage(error):
         return describe_memory_error(error, "the client")
-    return f"{type(error).__name__}: {error}"
+    return str(error) if isinstance(error, NeuroFedError) else f"{type(error).__name__}: {error}"

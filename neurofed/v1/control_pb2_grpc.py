@@ -176,6 +176,7 @@ class ControlServiceServicer:
 
     def ResumeRun(self, request, context):
         """ResumeRun continues a paused, stopped or failed run from its newest checkpoint. NOT_FOUND: there is no such run.
+        INVALID_ARGUMENT: its privacy or its aggregation rule needs more workers than `min_workers`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

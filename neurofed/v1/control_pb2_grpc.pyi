@@ -55,7 +55,9 @@ class ControlServiceStub:
     trained. NOT_FOUND: there is no such run.
     """
     ResumeRun: _grpc.UnaryUnaryMultiCallable[_control_pb2.ResumeRunRequest, _control_pb2.ResumeRunResponse]
-    """ResumeRun continues a paused, stopped or failed run from its newest checkpoint. NOT_FOUND: there is no such run."""
+    """ResumeRun continues a paused, stopped or failed run from its newest checkpoint. NOT_FOUND: there is no such run.
+    INVALID_ARGUMENT: its privacy or its aggregation rule needs more workers than `min_workers`.
+    """
     DrainWorker: _grpc.UnaryUnaryMultiCallable[_control_pb2.DrainWorkerRequest, _control_pb2.DrainWorkerResponse]
     """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
     is connected.
@@ -120,7 +122,9 @@ class ControlServiceAsyncStub(ControlServiceStub):
     trained. NOT_FOUND: there is no such run.
     """
     ResumeRun: _aio.UnaryUnaryMultiCallable[_control_pb2.ResumeRunRequest, _control_pb2.ResumeRunResponse]  # type: ignore[assignment]
-    """ResumeRun continues a paused, stopped or failed run from its newest checkpoint. NOT_FOUND: there is no such run."""
+    """ResumeRun continues a paused, stopped or failed run from its newest checkpoint. NOT_FOUND: there is no such run.
+    INVALID_ARGUMENT: its privacy or its aggregation rule needs more workers than `min_workers`.
+    """
     DrainWorker: _aio.UnaryUnaryMultiCallable[_control_pb2.DrainWorkerRequest, _control_pb2.DrainWorkerResponse]  # type: ignore[assignment]
     """DrainWorker asks a worker to leave. The worker gets no more tasks until it joins again. NOT_FOUND: no such worker
     is connected.
@@ -218,7 +222,9 @@ class ControlServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _control_pb2.ResumeRunRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_control_pb2.ResumeRunResponse, _abc.Awaitable[_control_pb2.ResumeRunResponse]]:
-        """ResumeRun continues a paused, stopped or failed run from its newest checkpoint. NOT_FOUND: there is no such run."""
+        """ResumeRun continues a paused, stopped or failed run from its newest checkpoint. NOT_FOUND: there is no such run.
+        INVALID_ARGUMENT: its privacy or its aggregation rule needs more workers than `min_workers`.
+        """
 
     @_abc_1.abstractmethod
     def DrainWorker(

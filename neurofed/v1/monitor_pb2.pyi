@@ -319,6 +319,7 @@ class InvitationEntry(_message.Message):
     ADDRESS_FIELD_NUMBER: _builtins.int
     CONTACT_AGE_S_FIELD_NUMBER: _builtins.int
     LAST_ERROR_FIELD_NUMBER: _builtins.int
+    IS_UPGRADE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """name is that of the board. With several uses, it only names the invitation."""
     expires_unix_s: _builtins.float
@@ -335,6 +336,8 @@ class InvitationEntry(_message.Message):
     """contact_age_s is the time since that request, in seconds."""
     last_error: _builtins.str
     """last_error says why that request was refused; empty if it was not."""
+    is_upgrade: _builtins.bool
+    """is_upgrade is true if it upgrades any number of installed boards, and admits no new one."""
     def __init__(
         self,
         *,
@@ -346,10 +349,11 @@ class InvitationEntry(_message.Message):
         address: _builtins.str = ...,
         contact_age_s: _builtins.float | None = ...,
         last_error: _builtins.str = ...,
+        is_upgrade: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_contact_age_s", b"_contact_age_s", "contact_age_s", b"contact_age_s"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_contact_age_s", b"_contact_age_s", "address", b"address", "contact_age_s", b"contact_age_s", "data", b"data", "expires_unix_s", b"expires_unix_s", "last_error", b"last_error", "name", b"name", "used", b"used", "uses", b"uses"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_contact_age_s", b"_contact_age_s", "address", b"address", "contact_age_s", b"contact_age_s", "data", b"data", "expires_unix_s", b"expires_unix_s", "is_upgrade", b"is_upgrade", "last_error", b"last_error", "name", b"name", "used", b"used", "uses", b"uses"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__contact_age_s: _TypeAlias = _typing.Literal["contact_age_s"]  # noqa: Y015
     _WhichOneofArgType__contact_age_s: _TypeAlias = _typing.Literal["_contact_age_s", b"_contact_age_s"]  # noqa: Y015
@@ -2581,12 +2585,17 @@ class RunResumed(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    MIN_WORKERS_FIELD_NUMBER: _builtins.int
+    min_workers: _builtins.int
+    """min_workers replaces the run's option of this name from now on; 0 keeps it."""
     def __init__(
         self,
+        *,
+        min_workers: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["min_workers", b"min_workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3350,6 +3359,7 @@ class Snapshot(_message.Message):
     COMPARISON_BYTES_FIELD_NUMBER: _builtins.int
     CLIENT_CLASSES_FIELD_NUMBER: _builtins.int
     DATA_IDENTITY_FIELD_NUMBER: _builtins.int
+    TRAINING_S_FIELD_NUMBER: _builtins.int
     run_id: _builtins.str
     """run_id names the run."""
     version: _builtins.str
@@ -3416,6 +3426,8 @@ class Snapshot(_message.Message):
     """comparison_bytes is the size of all messages that have only compared models, measured. No round includes it."""
     data_identity: _builtins.str
     """data_identity is that of RunStarted."""
+    training_s: _builtins.float
+    """training_s is the time for which the run has trained, measured. Queues, pauses and restarts are not part of it."""
     @_builtins.property
     def spec(self) -> _control_pb2.RunSpec:
         """spec describes the run."""
@@ -3629,10 +3641,11 @@ class Snapshot(_message.Message):
         comparison_bytes: _builtins.int = ...,
         client_classes: _abc.Iterable[Global___ClientClasses] | None = ...,
         data_identity: _builtins.str = ...,
+        training_s: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baselines", b"baselines", "burst", b"burst", "code", b"code", "counted_share", b"counted_share", "data", b"data", "deployment", b"deployment", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "labels", b"labels", "plan", b"plan", "predictions", b"predictions", "renewal", b"renewal", "replacement", b"replacement", "samples", b"samples", "spec", b"spec", "sums", b"sums", "sums_round", b"sums_round"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "client_classes", b"client_classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison_bytes", b"comparison_bytes", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "data_identity", b"data_identity", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "is_guest", b"is_guest", "labels", b"labels", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "predictions", b"predictions", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share", "baseline", b"baseline", "baseline_scores", b"baseline_scores", "baselines", b"baselines", "best_rounds", b"best_rounds", "burst", b"burst", "bursts", b"bursts", "classes", b"classes", "client_classes", b"client_classes", "code", b"code", "code_notes", b"code_notes", "commit", b"commit", "comparison_bytes", b"comparison_bytes", "confusion", b"confusion", "confusion_round", b"confusion_round", "counted_share", b"counted_share", "data", b"data", "data_identity", b"data_identity", "default_rounds", b"default_rounds", "deployment", b"deployment", "examples_changed_round", b"examples_changed_round", "exit_code", b"exit_code", "expects_no_score", b"expects_no_score", "failed_attempts", b"failed_attempts", "fault", b"fault", "frozen_bytes_down", b"frozen_bytes_down", "frozen_files", b"frozen_files", "hand_over", b"hand_over", "hand_over_plan", b"hand_over_plan", "initial_metrics", b"initial_metrics", "initial_sums", b"initial_sums", "is_guest", b"is_guest", "labels", b"labels", "model_bytes", b"model_bytes", "model_round", b"model_round", "model_since_unix_s", b"model_since_unix_s", "models_refused", b"models_refused", "notes", b"notes", "parameters", b"parameters", "plan", b"plan", "predictions", b"predictions", "preparing_download", b"preparing_download", "preparing_file", b"preparing_file", "reason", b"reason", "refused", b"refused", "renewal", b"renewal", "replacement", b"replacement", "rounds", b"rounds", "run_id", b"run_id", "samples", b"samples", "scored_round", b"scored_round", "seq", b"seq", "spec", b"spec", "started_unix_s", b"started_unix_s", "state", b"state", "sums", b"sums", "sums_round", b"sums_round", "training_s", b"training_s", "uncounted_layers", b"uncounted_layers", "undone", b"undone", "unfinished_round", b"unfinished_round", "unknown_test_classes", b"unknown_test_classes", "until_examples", b"until_examples", "until_unix_s", b"until_unix_s", "until_upgraded", b"until_upgraded", "until_workers", b"until_workers", "updated_unix_s", b"updated_unix_s", "upgrades", b"upgrades", "version", b"version", "workers", b"workers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__counted_share: _TypeAlias = _typing.Literal["counted_share"]  # noqa: Y015
     _WhichOneofArgType__counted_share: _TypeAlias = _typing.Literal["_counted_share", b"_counted_share"]  # noqa: Y015

@@ -8,7 +8,6 @@ from a login. Only then can the page be behind a reverse proxy, which may replac
 from __future__ import annotations
 
 import hashlib
-import hmac
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -25,12 +24,15 @@ from neurofed.security.options import is_loopback
 from neurofed.security.private import read_secret
 from neurofed.storage.text_files import decode
 from neurofed.system.socket_owners import Endpoint
+from neurofed.web.logins import Caller, Logins
 
 CONTROL_HEADER: Final = "x-neurofed"
 """A header that forms and pages of other origins cannot send."""
 _PROXY_NEEDS_TOKENS: Final = "behind a reverse proxy, start the aggregator with --http-token-file"
 _MIN_TOKEN_CHARS: Final = 16
 _COMMENT: Final = re.compile(r"(^|\s)#.*")
+_BEFORE_TOKEN: Final = re.compile(rf"^(.*:)?({Role.OPERATOR}|{Role.VIEWER}) +")
+"""The beginning of a line in the file of tokens. `grep` puts the file's name before it."""
 _HEALTH_PATH: Final = "/healthz"
 _PUBLIC_PATHS: Final = re.compile(rf"/|/static/[A-Za-z0-9_./-]+|{_HEALTH_PATH}|/api/session")
 """Paths without login: the empty page, and the login."""
@@ -70,6 +72,11 @@ def read_tokens(path: Path) -> dict[str, Role]:
     return tokens
 
 
+def extract_token(pasted: str) -> str:
+    """The token in what a user has pasted, which may be its whole line."""
+    return _BEFORE_TOKEN.sub("", _COMMENT.sub("", pasted).strip())
+
+
 class TrustedUsersOnly:
     """Refuses the other users of this machine, for a loopback port that asks for no token and no certificate.
 
@@ -94,30 +101,29 @@ class TrustedUsersOnly:
 
 
 class AccessControl:
-    """Checks every request, and adds the caller's role to the request's state.
+    """Checks every request, and adds the caller to the request's state.
 
     Args:
         app: the protected application.
         tokens: the valid tokens with their roles; without tokens, every caller is an operator.
         hosts: host names of this port. Without tokens, requests for other hosts are refused.
+        logins_file: keeps the logins over a restart.
     """
 
-    def __init__(self, app: ASGIApp, tokens: Mapping[str, Role], hosts: frozenset[str]) -> None:
+    def __init__(
+        self, app: ASGIApp, tokens: Mapping[str, Role], hosts: frozenset[str], logins_file: Path | None = None
+    ) -> None:
         self._app, self._hosts = app, hosts
-        self._roles = {_digest(token): role for token, role in tokens.items()}
-
-    @property
-    def has_login(self) -> bool:
-        """Whether callers need a token."""
-        return bool(self._roles)
+        self.logins = Logins(tokens, logins_file)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one request."""
         if scope["type"] != "http":
             return
         headers = Headers(scope=scope)
-        role = self.find_role(headers)
-        scope.setdefault("state", {}).update(role=role, gate=self)
+        caller = self.identify(headers)
+        role = caller.role if caller else None
+        scope.setdefault("state", {}).update(caller=caller, role=role, gate=self)
         refusal = self._check_request(scope, headers, role)
 
         async def send_with_headers(message: Message) -> None:
@@ -129,29 +135,20 @@ class AccessControl:
 
         await (refusal or self._app)(scope, receive, send_with_headers)
 
-    def make_cookie(self, token: str) -> tuple[str, Role] | None:
-        """The cookie for a token, valid for as long as the token; None if the token is not valid."""
-        digest = _digest(token)
-        role = self._roles.get(digest)
-        return (digest, role) if role else None
-
-    def find_role(self, headers: Headers) -> Role | None:
-        """The caller's role; None without a valid token."""
-        if not self._roles:
-            return Role.OPERATOR
+    def identify(self, headers: Headers) -> Caller | None:
+        """Who sends a request; None without a valid token or login."""
+        if not self.logins.has_tokens:
+            return Caller(Role.OPERATOR, "")
         scheme, _, token = headers.get("authorization", "").partition(" ")
         if scheme.lower() == "bearer":
-            return self._roles.get(_digest(token.strip()))
+            return self.logins.find_by_token(token.strip())
         pattern = rf"(?:^|;)\s*{name_cookie(headers)}=([0-9a-f]+)\s*(?=;|$)"
         cookies = re.findall(pattern, headers.get("cookie", ""))  # pages below other paths have their own
-        return next(
-            (role for digest, role in self._roles.items() for cookie in cookies if hmac.compare_digest(digest, cookie)),
-            None,
-        )
+        return next(filter(None, map(self.logins.find_by_cookie, cookies)), None)
 
     def _check_request(self, scope: Scope, headers: Headers, role: Role | None) -> JSONResponse | None:
         host = headers.get("host", "")
-        if not self._roles and not self._is_known_host(host):
+        if not self.logins.has_tokens and not self._is_known_host(host):
             names = " or ".join(sorted(self._hosts))
             return _error_response(421, f"unknown host name; use {names}, or, {_PROXY_NEEDS_TOKENS}")
         if scope["method"] not in ("GET", "HEAD"):
@@ -173,10 +170,12 @@ class AccessControl:
         origin, host, site = headers.get("origin"), headers.get("host", ""), headers.get("sec-fetch-site")
         if site not in (None, "same-origin"):
             return "requests from other web pages are not allowed"
-        if not origin or origin.partition("://")[2] == host or (site and self._roles):
+        if not origin or origin.partition("://")[2] == host or (site and self.logins.has_tokens):
             return ""
         advice = "a reverse proxy must pass on the header Host (nginx: proxy_set_header Host $http_host;)"
-        return f"the origin {origin} is not the host {host}; {advice if self._roles else _PROXY_NEEDS_TOKENS}"
+        return (
+            f"the origin {origin} is not the host {host}; {advice if self.logins.has_tokens else _PROXY_NEEDS_TOKENS}"
+        )
 
     def _is_known_host(self, host: str) -> bool:
         name = re.sub(r":\d+$", "", host).strip("[]").lower()
@@ -186,11 +185,6 @@ class AccessControl:
 def name_cookie(headers: Headers) -> str:
     """The name of a login's cookie. A browser sends a cookie to all ports of a host, so each address has its own."""
     return f"neurofed-{hashlib.sha256(headers.get('host', '').encode()).hexdigest()[:8]}"
-
-
-def _digest(token: str) -> str:
-    """It depends on no state of this process, so a login outlives a restart."""
-    return hmac.new(token.encode(), b"login", hashlib.sha256).hexdigest()
 
 
 def _error_response(status: int, error: str) -> JSONResponse:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Coroutine
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
@@ -17,7 +18,9 @@ from neurofed.errors import CheckpointError, ConfigError, NeuroFedError, RunNotF
 from neurofed.revision import version
 from neurofed.security.identity import Role
 from neurofed.system.commands import adapt_commands
-from neurofed.web.gate import name_cookie
+from neurofed.web.gate import extract_token, name_cookie
+
+T = TypeVar("T")
 
 SHARED_STATIC: Final = Path(__file__).with_name("static")
 _MAX_TOKEN_BYTES: Final = 512
@@ -67,12 +70,29 @@ async def read_body(request: Request, limit: int, timeout_s: float | None = None
     return bytes(body)
 
 
+async def while_awaited(request: Request, work: Coroutine[Any, Any, T]) -> T:
+    """Do some work, and cancel it if the caller hangs up. The request's body must have been read.
+
+    Raises:
+        HTTPException: if the caller has hung up.
+    """
+    working, hanging_up = asyncio.create_task(work), asyncio.ensure_future(request.receive())
+    try:
+        await asyncio.wait((working, hanging_up), return_when=asyncio.FIRST_COMPLETED)
+        if not working.done():
+            raise HTTPException(408, "the caller has gone")
+        return working.result()
+    finally:
+        working.cancel()
+        hanging_up.cancel()
+
+
 async def _describe_session(request: Request) -> Response:
     return _session_response(request, request.state.role)
 
 
 def _session_response(request: Request, role: Role | None) -> Response:
-    session = {"role": role, "version": version(), "has_login": request.state.gate.has_login}
+    session = {"role": role, "version": version(), "has_login": request.state.gate.logins.has_tokens}
     return JSONResponse(session, 200 if role else 401)
 
 
@@ -80,18 +100,26 @@ async def _log_in(request: Request) -> Response:
     """Exchange a token for a cookie."""
     attributes = _describe_cookie(request)
     body = await read_body(request, _MAX_TOKEN_BYTES)
-    found = request.state.gate.make_cookie(body.decode(errors="replace").strip())
-    if found is None:
+    logins, token = request.state.gate.logins, extract_token(body.decode(errors="replace"))
+    caller = logins.find_by_token(token)
+    if caller is None:
         return JSONResponse({"error": "the token is not valid"}, 401)
-    response = _session_response(request, found[1])
-    response.set_cookie(value=found[0], **attributes)
+    _end_login(request)  # the browser forgets its earlier cookie, and so could never log that out
+    response = _session_response(request, caller.role)
+    response.set_cookie(value=logins.begin(token), **attributes)
     return response
 
 
 async def _log_out(request: Request) -> Response:
     response = JSONResponse({"done": True})
     response.delete_cookie(**_describe_cookie(request))
+    _end_login(request)
     return response
+
+
+def _end_login(request: Request) -> None:
+    if request.state.caller:
+        request.state.gate.logins.end(request.state.caller)
 
 
 def _describe_cookie(request: Request) -> dict[str, Any]:

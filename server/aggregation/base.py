@@ -75,6 +75,10 @@ def _remember_nothing(_state: object) -> Memory:
     return NOTHING
 
 
+def _need_one(_workers: int) -> int:
+    return 1
+
+
 def _its_model(update: Update, _base: Model) -> Model:
     return update.model
 
@@ -99,6 +103,7 @@ class Rule(Generic[State]):
         numbers: returns the rule's metrics of a round, named as in `neurofed.metrics`. Called after `finish`.
         bounded: whether the rule limits the influence of each update, so that none is refused for its norm.
         seen: returns the model of an update, to compare its distance from the global model with the others.
+        min_updates: returns how many updates the rule needs in a round with a given number of workers.
     """
 
     name: str
@@ -111,6 +116,7 @@ class Rule(Generic[State]):
     numbers: Callable[[State], Mapping[str, float]] = _report_nothing
     bounded: bool = False
     seen: Callable[[Update, Model], Model] = _its_model
+    min_updates: Callable[[int], int] = _need_one
 
 
 def pieces(size: int, step: int = _BLOCK) -> Iterator[slice]:

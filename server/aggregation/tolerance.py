@@ -28,7 +28,12 @@ def tolerant_rule(name: str, min_updates: MinUpdates, aggregate: Aggregate, frac
     and `NotEnoughWorkersError` with too few.
     """
     init = partial(_init, name, min_updates, fraction)
-    return Rule(name, init, store_update, partial(_finish, name, min_updates, fraction, aggregate))
+    finish = partial(_finish, name, min_updates, fraction, aggregate)
+    return Rule(name, init, store_update, finish, min_updates=partial(_count_needed, min_updates, fraction))
+
+
+def _count_needed(min_updates: MinUpdates, fraction: float, workers: int) -> int:
+    return min_updates(count_attackers(fraction, workers))
 
 
 def _init(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 from cryptography import x509
 
@@ -82,8 +83,30 @@ class BoardRegistry:
         return read_compose_workers(self._certificates.folder)
 
     def find_invitations(self, name: str) -> list[TokenRecord]:
-        """The open invitations with a name."""
-        return [one for one in self.registrar.tokens.list_records() if one.name == name and one.is_open(self.revoked)]
+        """The open invitations for new boards with a name. Upgrades have none, and replace nothing."""
+        return [record for record in self._list_open() if name and record.name == name]
+
+    def list_unlisted(self) -> list[str]:
+        """The boards that have a valid certificate, but are not on the list of workers. Any thread may call it."""
+        now, listed = datetime.now(UTC), {worker.name for worker in self._fleet.roster()}
+        return sorted({peer.name for peer in self._list_holders() if peer.expires > now} - listed)
+
+    def foresee_withdrawal(self, name: str) -> str:
+        """What `withdraw` will do. It raises the same errors, and any thread may call it."""
+        count = len(self._require_open(name))
+        commands = "Its command stops" if count == 1 else f"All {count} commands of this name stop"
+        return f"{commands} working. Boards that have used it stay as they are."
+
+    def foresee_removal(self, name: str) -> list[str]:
+        """What `remove` will do. It raises the same errors, and any thread may call it."""
+        if not self._is_board(name):
+            return [self.foresee_withdrawal(name)]
+        own = "Its certificate is revoked, so it cannot join again without a new invitation. Runs give up its classes."
+        ended = [*self.find_invitations(name), *self._list_shared(name)]
+        return [
+            own,
+            *(f"The invitation {record.name} ends too, because the board could use it." for record in ended),
+        ]
 
     def withdraw(self, name: str) -> str:
         """End an invitation. Boards that have used it stay. Returns a sentence for the operator.
@@ -91,10 +114,7 @@ class BoardRegistry:
         Raises:
             ConfigError: if there is no such invitation.
         """
-        records = self.find_invitations(name)
-        if not records:
-            raise ConfigError(f"no open invitation has the name {name!r}; see `neurofed workers`")
-        self.revoke_tokens(records)
+        self.revoke_tokens(self._require_open(name))
         return f"The invitation {name} is withdrawn."
 
     def remove(self, name: str) -> str:
@@ -103,15 +123,9 @@ class BoardRegistry:
         Raises:
             ConfigError: if there is no such board or invitation, or if Compose runs this worker.
         """
-        require_removable(self._certificates.folder, name)
-        is_listed = any(worker.name == name for worker in self._fleet.roster())
-        if not is_listed and not self.has_board(name):
-            if not self.find_invitations(name):
-                raise ConfigError(f"no worker or invitation has the name {name!r}; see `neurofed workers`")
+        if not self._is_board(name):
             return self.withdraw(name)
-        records = self.registrar.tokens.list_records()
-        # The board still has the token that it used, and could join with it under any name
-        shared = [one for one in records if name in one.holders.values() and one.is_open(self.revoked)]
+        shared = self._list_shared(name)
         self.revoke_tokens([*self.find_invitations(name), *shared])
         self._revoke_certificates(name)
         self._fleet.remove(name)
@@ -125,7 +139,28 @@ class BoardRegistry:
 
     def revoke_tokens(self, records: list[TokenRecord]) -> None:
         """End tokens."""
-        self._revoke({record.serial: f"invitation {record.name!r}" for record in records})
+        self._revoke({record.serial: f"invitation {record.title!r}" for record in records})
+
+    def _list_open(self) -> list[TokenRecord]:
+        return [record for record in self.registrar.tokens.list_records() if record.is_open(self.revoked)]
+
+    def _require_open(self, title: str) -> list[TokenRecord]:
+        if records := [record for record in self._list_open() if record.title == title]:
+            return records
+        raise ConfigError(f"no open invitation has the name {title!r}; see `neurofed workers`")
+
+    def _list_shared(self, name: str) -> list[TokenRecord]:
+        """A board still has the token that it used, and could join with it under any name."""
+        return [record for record in self._list_open() if name in record.holders.values()]
+
+    def _is_board(self, name: str) -> bool:
+        """Whether a removal is that of a board, and not of an invitation. Raises `ConfigError` if it can be neither."""
+        require_removable(self._certificates.folder, name)
+        if self._fleet.find_worker(name) or self.has_board(name):
+            return True
+        if all(record.title != name for record in self._list_open()):
+            raise ConfigError(f"no worker or invitation has the name {name!r}; see `neurofed workers`")
+        return False
 
     def _revoke_certificates(self, name: str) -> None:
         self._revoke({one.first_serial or one.serial: str(one) for one in self._list_holders() if one.name == name})
@@ -142,13 +177,13 @@ class BoardRegistry:
 
     def _list_holders(self) -> list[Peer]:
         """The workers' certificates that are not revoked: those that the registrar signed, and those that joined."""
-        joined = [*self._fleet.roster(), *self._fleet.forgotten.values()]
+        joined = [*self._fleet.roster(), *self._fleet.forgotten.copy().values()]
         shown = [worker.certificate for worker in joined if worker.certificate]
         peers = filter(None, map(identify_peer, [*self.registrar.read_issued(), *shown]))
         return [peer for peer in peers if peer.role is Role.WORKER and not self.revoked.covers(peer)]
 
     def _list_taken_names(self) -> set[str]:
-        invited = (record.name for record in self.registrar.tokens.list_records() if record.is_open(self.revoked))
+        invited = (record.name for record in self._list_open())
         return {*invited, *self.list_compose_workers(), *(peer.name for peer in self._list_holders())}
 
     def _awaits(self, record: TokenRecord) -> bool:
@@ -159,7 +194,8 @@ class BoardRegistry:
 
     def _describe(self, record: TokenRecord) -> InvitationEntry:
         entry = InvitationEntry(
-            name=record.name,
+            name=record.title,
+            is_upgrade=not record.name,
             expires_unix_s=record.expires.timestamp(),
             uses=record.uses,
             used=len(record.holders),

@@ -28,7 +28,7 @@ class Quarantine:
     """
 
     def __init__(self, run_id: str, emit: Callable[[Payload], object]) -> None:
-        self._run_id, self._emit = run_id, emit
+        self.run_id, self._emit = run_id, emit
         self._lock = threading.Lock()
         self._reasons: dict[str, str] = {}
 
@@ -37,7 +37,7 @@ class Quarantine:
 
     def excludes(self, worker: str, run_id: str) -> bool:
         """Whether a worker is in quarantine, and this is the quarantine of that run."""
-        return run_id == self._run_id and worker in self
+        return run_id == self.run_id and worker in self
 
     @property
     def reasons(self) -> dict[str, str]:
@@ -70,5 +70,5 @@ class Quarantine:
             reason: one line for people.
         """
         run_id, round_number = origin
-        if run_id == self._run_id:
+        if run_id == self.run_id:
             self._emit(monitor_pb2.ResultRejected(worker=worker, round=round_number, reason=reason))

@@ -57,7 +57,8 @@ class _SingleRunSource:
     def pause(self, run_id: str) -> NoReturn:
         raise RunStateError("a run on Flower's engines cannot pause or resume; stop it instead")
 
-    resume = pause
+    def resume(self, run_id: str, min_workers: int = 0) -> NoReturn:
+        self.pause(run_id)
 
     def use_model(self, run_id: str, model_round: int) -> NoReturn:
         raise RunStateError("the run is training on Flower's engines; stop it first")

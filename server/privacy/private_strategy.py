@@ -173,7 +173,7 @@ class PrivateStrategy(RuleStrategy):
     def _require_workers(self, round_number: int, count: int, failures: list[str]) -> None:
         if count < (needed := max(self._guarantee.threshold, self._policy.quorum)):
             problem = f"round {round_number} needs {needed} workers, but has {count}, so its sum stays secret"
-            raise create_quorum_error(problem, failures, "--workers in a new run")
+            raise create_quorum_error(problem, failures, "lower --workers in a new run")
 
     def _estimate_work(self, head: PrivateHead, round_number: int) -> dict[str, Any]:
         """A worker's share of the noisy number of examples, for its cost."""

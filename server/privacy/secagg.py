@@ -195,7 +195,7 @@ class MaskedSum:
             raise UpdateError(f"secure aggregation: step {step + 1} is out of order; this is step {self._step + 1}")
         if count < self._threshold:
             problem = f"secure aggregation needs at least {self._threshold} workers, but only {count} {what}"
-            raise create_quorum_error(problem, self._failures, "privacy.threshold")
+            raise create_quorum_error(problem, self._failures, "lower privacy.threshold in a new run")
         self._step += 1
 
 

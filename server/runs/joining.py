@@ -44,11 +44,14 @@ def await_run(
     *,
     begun: bool = False,
     without_data: Callable[[], Names] = list,
+    departed: Callable[[], Names] = list,
+    wanted: int = 0,
 ) -> None:
     """Wait for the workers of a run, and record in the log which have joined.
 
     A run that has begun waits without limit for as many workers as it needs, unless the user has chosen a limit: its
-    workers may be away for maintenance. A standing run does not wait for the workers that `without_data` names.
+    workers may be away for maintenance. A standing run does not wait for the workers that `without_data` names,
+    and no run that has begun waits for those that `departed` names. `wanted` replaces the run's number of workers.
 
     Raises:
         NotEnoughWorkersError: if too few have joined after `join_timeout_s`.
@@ -63,14 +66,18 @@ def await_run(
             log.emit(monitor_pb2.WorkersAwaited(wanted=spec.workers, joined=names))
         return names
 
-    enough = spec.min_workers or spec.workers
+    def list_settled() -> Names:
+        return list({*log_joined(), *departed()}) if begun else log_joined()
+
+    wanted, enough = wanted or spec.workers, spec.min_workers or spec.workers
     if begun and is_standing(spec):
-        await_workers(spec.workers, spec.join_timeout_s, lambda: [*log_joined(), *without_data()], pause)
+        await_workers(wanted, spec.join_timeout_s, lambda: list({*list_settled(), *without_data()}), pause)
         return  # it trains with those that are there, or waits for them without blocking the queue
-    names = await_workers(spec.workers, spec.join_timeout_s, log_joined, pause)
+    names = await_workers(wanted, spec.join_timeout_s, list_settled, pause)
     if begun and spec.join_timeout_s == run_spec.DEFAULT_JOIN_TIMEOUT_S:
-        names = await_workers(enough, math.inf, log_joined, pause)
+        names = await_workers(enough, math.inf, list_settled, pause)
     if len(names) < enough:
+        names = joined()
         raise NotEnoughWorkersError(
             f"only {len(names)} of {spec.workers} workers joined within {spec.join_timeout_s:g} s "
             f"({', '.join(names) or 'none'}); start the others, or train without them with --min-workers"

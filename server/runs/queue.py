@@ -10,7 +10,7 @@ import contextlib
 import logging
 import threading
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
@@ -55,6 +55,7 @@ from server.runs.health import StandingRunHealth
 from server.runs.index import RunStore, make_entry
 from server.runs.model_distribution import ModelDistributor
 from server.runs.models_in_use import ModelsInUse
+from server.runs.needed_workers import require_min_workers
 from server.runs.ownership import borrow_folder, is_guest_run
 from server.runs.run import Run
 from server.runs.shown_models import ShownModels
@@ -141,29 +142,37 @@ class RunManager:
     # -- commands of operators
 
     def submit(self, run_spec: RunSpec, run_id: str = "") -> Run:
-        """Queue a run.
+        """Queue a run. Errors are those of `submit_all`."""
+        return self.submit_all([(run_spec, run_id)])[0]
+
+    def submit_all(self, orders: Sequence[tuple[RunSpec, str]]) -> list[Run]:
+        """Queue all of these runs, or none. Each comes with its name, which may be empty.
 
         Raises:
-            ConfigError: if an option is wrong, or the name exists already.
-            StorageError: if the run cannot be written to the disk.
+            ConfigError: if an option is wrong, or a name exists already.
+            StorageError: if a run cannot be written to the disk.
         """
-        spec.validate(run_spec)
-        setup = RunSetup(test_data=run_spec.data in self._test_folders)
-        submitted = prepare_submission(run_spec, self._folder, setup)
+        events = [self._prepare(run_spec) for run_spec, _ in orders]
         with self._changed:
-            run_id = spec.require_run_id(run_id) if run_id else reserve_run_id(self._folder)
-            if _has_events(self._folder / run_id / EVENTS_FILE):
-                raise ConfigError(f"a run named {run_id!r} already exists; choose another name, or resume that run")
-            run = self._open(run_id)
-            submitted.run_id, submitted.is_guest = run_id, self._single_run
-            try:
-                run.log.emit(submitted)
-            except NeuroFedError:
-                run.log.close()
-                del self._runs[run_id]
-                raise
+            for _, name in orders:
+                if name and _has_events(self._folder / spec.require_run_id(name) / EVENTS_FILE):
+                    raise ConfigError(f"a run named {name!r} already exists; choose another name, or resume that run")
+            runs = []
+            with contextlib.ExitStack() as undo:
+                for submitted, (_, name) in zip(events, orders, strict=True):
+                    submitted.run_id = name or reserve_run_id(self._folder)
+                    runs.append(self._open(submitted.run_id))
+                    undo.callback(self._take_back, submitted.run_id)
+                    runs[-1].log.emit(submitted)
+                undo.pop_all()
             self._changed.notify_all()
-        return run
+        return runs
+
+    def _prepare(self, run_spec: RunSpec) -> monitor_pb2.RunSubmitted:
+        spec.validate(run_spec)
+        submitted = prepare_submission(run_spec, self._folder, RunSetup(test_data=run_spec.data in self._test_folders))
+        submitted.is_guest = self._single_run
+        return submitted
 
     def list_announcements(self, run_spec: RunSpec) -> list[Announcement]:
         """What a run would lack with the present workers. Raises `ConfigError` for a wrong setting."""
@@ -175,10 +184,15 @@ class RunManager:
         """Keep a model file for runs that start from it, see `store_model_file`."""
         return store_model_file(self._folder, file_name, content)
 
-    def resume(self, run_id: str = "") -> None:
+    def resume(self, run_id: str = "", min_workers: int = 0) -> None:
         """Queue a run again, whatever its state; without a name, all unfinished runs.
 
+        Args:
+            run_id: the run.
+            min_workers: replaces this option of the named run from now on; 0 keeps it.
+
         Raises:
+            ConfigError: if the run cannot continue with `min_workers`.
             RunNotFoundError: if there is no such run, or no unfinished one.
             RunStateError: if another process is writing to the run.
             StorageError: if the run cannot be written to the disk.
@@ -190,10 +204,12 @@ class RunManager:
             return
         with self._read_locks[run_id]:
             run = self.get(run_id)
+            if min_workers:
+                require_min_workers(run.recent_snapshot.spec, min_workers)
             with self._changed:
                 if run.log.closed:
                     run = self._open(run_id)
-                run.resume(training=run is self._training)
+                run.resume(training=run is self._training, min_workers=min_workers)
                 self._changed.notify_all()
 
     def recover(self) -> None:
@@ -251,11 +267,7 @@ class RunManager:
             StorageError: if its folder cannot be moved.
         """
         with self._read_locks[run_id], self._changed:
-            entry = next((entry for entry in self.entries() if entry.run_id == run_id), None)
-            if entry is None:
-                raise RunNotFoundError(f"no run named {run_id!r}; see `neurofed runs`")
-            if not is_over(entry.state):
-                raise RunStateError(f"run {run_id!r} has not ended: stop it first")
+            entry = self._find_ended(run_id)
             # A run that has just ended still writes its report.
             if not self._changed.wait_for(lambda: not self._training or self._training.run_id != run_id, _POLL_S):
                 raise RunStateError(f"run {run_id!r} still writes its report: try again")
@@ -268,6 +280,11 @@ class RunManager:
         self._in_use.save_or_warn()  # a full disk has room only now
         self._gone.add([entry], is_deleted=True)
         self._announce_ended()
+
+    def require_deletable(self, run_id: str) -> None:
+        """Raise the error with which `delete` would refuse a run now."""
+        self._find_ended(run_id)
+        self._require_unused(self._folder / run_id)
 
     def use_model(self, run_id: str, model_round: int) -> None:
         """Let a run continue from a stored model, and let the boards follow this run.
@@ -371,6 +388,11 @@ class RunManager:
         now = make_entry(*training.log.summary()) if training else RunEntry()
         return [now if row.entry.run_id == now.run_id else row.entry for row in reversed(self._store.rows())]
 
+    def list_unfinished(self) -> list[Run]:
+        """The runs that train or wait here, in the order of submission."""
+        runs = (self._runs.get(row.entry.run_id) for row in self._store.rows())
+        return [run for run in runs if run and not run.finished]
+
     def assess_standing_runs(self) -> list[StandingRunHealth]:
         """The health of each standing run that has not ended, in the order of submission."""
         runs = (self._runs.get(row.entry.run_id) for row in self._store.rows() if row.entry.standing)
@@ -415,6 +437,8 @@ class RunManager:
                 self._store.put(*run.log.summary(), run.log.whole_bytes)
                 if line := _describe_event(event):
                     _LOG.info("run %s %s", run_id, line)
+            if event.HasField("run_finished"):
+                self._fleet.end_run(run_id)
             if event.checkpoint_written.unfinished:
                 if event.checkpoint_written.round == 1:  # the checkpoint of round 0 has no event
                     self._in_use.observe(run.recent_snapshot, 0, 0)
@@ -436,13 +460,32 @@ class RunManager:
         run.take_over()
         return run
 
-    def _move_to_trash(self, folder: Path) -> None:
+    def _take_back(self, run_id: str) -> None:
+        """Undo a submission. The queue's thread has not seen the run yet."""
+        if run := self._runs.pop(run_id, None):
+            run.log.close()
+            if run.log.seq:
+                self._store.remove(run_id)
+                move_to_trash(run.folder)
+                empty_trash(self._folder)
+
+    def _find_ended(self, run_id: str) -> RunEntry:
+        entry = next((entry for entry in self.entries() if entry.run_id == run_id), None)
+        if entry is None:
+            raise RunNotFoundError(f"no run named {run_id!r}; see `neurofed runs`")
+        if not is_over(entry.state):
+            raise RunStateError(f"run {run_id!r} has not ended: stop it first")
+        return entry
+
+    def _require_unused(self, folder: Path) -> None:
         if self._single_run:
-            with borrow_folder(self._folder):
-                require_unused(folder)
-                move_to_trash(folder)
+            require_unused(folder)
         else:
             require_unused(folder, self._in_use.get_choices(), self._fleet.roster())
+
+    def _move_to_trash(self, folder: Path) -> None:
+        with borrow_folder(self._folder) if self._single_run else contextlib.nullcontext():
+            self._require_unused(folder)
             move_to_trash(folder)
 
     def _announce_ended(self) -> None:

@@ -7,12 +7,11 @@ limits each wait too.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
-from neurofed.errors import NeuroFedError, StorageError
+from neurofed.errors import NeuroFedError, StorageError, UnfinishedModelError
 from neurofed.events.summary import one_line
-from neurofed.options import spec
 from neurofed.options.standing import ends_burst, format_wait_condition, is_standing
 from neurofed.storage.disk import DiskSpace
 from neurofed.v1.control_pb2 import RunSpec, RunState
@@ -21,6 +20,7 @@ from neurofed.v1.monitor_pb2 import BurstStarted, RunPaused, Snapshot
 from server.fleet.workers import Worker
 from server.own_data import Participants, find_new_classes, select_addable_classes
 from server.runs.health import StandingRunHealth, expects_folder, list_without_data
+from server.runs.needed_workers import count_needed_workers
 from server.runs.workload_code import has_run_code, read_own_digest
 
 _FIRST_RETRY_S: Final = 5.0
@@ -38,6 +38,7 @@ class WaitPolicy:
         roster: returns all workers that have ever joined.
         clock: returns the time, in seconds since 1970.
         disk: measures the disk of the run's folder.
+        departed: returns the workers of the run that an operator has sent away.
     """
 
     def __init__(
@@ -46,8 +47,10 @@ class WaitPolicy:
         roster: Callable[[], Sequence[Worker]],
         clock: Callable[[], float] = time.time,
         disk: Callable[[], DiskSpace] = DiskSpace,
+        departed: Callable[[Snapshot], Collection[str]] = lambda _snapshot: (),
     ) -> None:
         self._run, self._roster, self._clock, self._disk = run, roster, clock, disk
+        self._departed = departed
         self._wait: tuple[float, ...] = ()
         self._deadline_s = 0.0
         """The end of that wait by the monotonic clock."""
@@ -73,9 +76,29 @@ class WaitPolicy:
 
     def plan_wait_for_workers(self, snapshot: Snapshot) -> RunPaused | None:
         """The wait for enough workers; None if there are enough, or if their absence is an error of this run."""
-        present, quorum = self._list_present(snapshot), spec.quorum(self._run)
-        may_wait = len(present) >= quorum or (is_standing(self._run) and _find_last_checkpoint(snapshot) > 0)
-        return RunPaused(until_workers=quorum) if may_wait and sum(map(self.may_train, present)) < quorum else None
+        present = self.list_present(snapshot)
+        able = sum(map(self.may_train, present))
+        needed = count_needed_workers(snapshot.spec, able)
+        if able >= needed:
+            return None
+        has_cycled = is_standing(self._run) and _find_last_checkpoint(snapshot) > 0
+        may_wait = len(present) >= needed or has_cycled or self._departed(snapshot)
+        return RunPaused(until_workers=needed) if may_wait else None
+
+    def plan_wait_after_departure(self, snapshot: Snapshot, error: NeuroFedError) -> RunPaused | None:
+        """The wait in place of an error, if the run lacks workers that an operator has sent away; else None."""
+        if not self._departed(snapshot):
+            return None
+        present = len(self.list_present(snapshot))
+        if isinstance(error, UnfinishedModelError):  # only the head refit knows which workers it needs
+            return RunPaused(until_workers=present + 1)
+        needed = self.count_needed(snapshot, present)
+        return RunPaused(until_workers=needed) if present < needed else None
+
+    def count_needed(self, snapshot: Snapshot, present: int) -> int:
+        """The number of workers that the run needs to go on, if so many are there. To begin, it needs all."""
+        run = snapshot.spec
+        return max(count_needed_workers(run, present), 0 if snapshot.parameters else run.min_workers or run.workers)
 
     def is_over(self, snapshot: Snapshot) -> bool:
         """Whether all that a waiting run needs is there."""
@@ -85,7 +108,7 @@ class WaitPolicy:
             self._has_news(snapshot, needed)
             and self._has_room(snapshot)
             and not self.count_down(snapshot)
-            and sum(map(self.may_train, self._list_present(snapshot))) >= snapshot.until_workers
+            and sum(map(self.may_train, self.list_present(snapshot))) >= snapshot.until_workers
         )
 
     def count_down(self, snapshot: Snapshot) -> float:
@@ -116,8 +139,9 @@ class WaitPolicy:
 
     def assess_health(self, snapshot: Snapshot) -> StandingRunHealth:
         """What keeps a standing run from learning."""
-        present, quorum = self._list_present(snapshot), spec.quorum(self._run)
+        present = self.list_present(snapshot)
         able, obstacle = sum(map(_has_room, present)), snapshot.fault
+        quorum = count_needed_workers(snapshot.spec, able)
         if snapshot.state == RunState.RUN_STATE_PAUSED and not format_wait_condition(snapshot):
             obstacle = ""
         elif not self._has_room(snapshot):
@@ -133,13 +157,14 @@ class WaitPolicy:
     def _has_room(self, snapshot: Snapshot) -> bool:
         return self._disk().has_room(_MODELS_PER_ROUND * snapshot.model_bytes)
 
-    def _list_present(self, snapshot: Snapshot) -> list[Worker]:
+    def list_present(self, snapshot: Snapshot) -> list[Worker]:
+        """The workers that are there, and can take part in the run."""
         with_code = (worker for worker in self._roster() if has_run_code(self._run, worker, self._code_sha256))
         return list_eligible_workers(snapshot, self._participants, with_code)
 
     def _list_offers(self, snapshot: Snapshot) -> Mapping[str, DataOffer]:
         """Those of the boards that can train now. The examples of the others stay new until they can."""
-        return self._participants.select_offers(w for w in self._list_present(snapshot) if self.may_train(w))
+        return self._participants.select_offers(w for w in self.list_present(snapshot) if self.may_train(w))
 
     def _has_news(self, snapshot: Snapshot, needed: int) -> bool:
         """Whether the boards have so many new examples since the last burst, or a corrected label."""

@@ -97,7 +97,7 @@ def _find_obstacle(worker: Worker, data: str) -> str:
 
 def _read_outcome(name: str, outcome: TaskOutcome) -> SiteAnswers:
     if outcome.content is None:
-        cause = _ABSENT if outcome.lost else outcome.error.removeprefix("PrivateError: ")
+        cause = _ABSENT if outcome.lost else outcome.error
         return {name: {CAUSE: one_line(cause, _MAX_CAUSE_CHARS)}}
     try:
         return read_answers(name, flower.content_to_records(outcome.content, outcome.blob))

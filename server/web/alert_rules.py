@@ -148,9 +148,7 @@ def _check_participation(
     boards: Sequence[JsonObject], run: Snapshot | None, standing: Sequence[StandingRunHealth]
 ) -> Iterator[ActiveAlert]:
     missed = find_missed_rounds(boards, run, standing)
-    quarantined = list_quarantined(standing)
-    if run is None or not is_over(run.state):  # a quarantine ends with its run
-        quarantined |= {board["name"] for board in boards if board["quarantined"]}
+    quarantined = list_quarantined(standing) | {board["name"] for board in boards if board["quarantined"]}
     for board in boards:
         name = board["name"]
         labels = {"worker": name}

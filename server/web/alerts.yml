@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Not connected: {{ $labels.worker }}"
-          action: "Check the board's power and network, and that its worker runs. If it is gone for good, press Forget, or run `neurofed workers --forget NAME`."
+          action: "Check the board's power and network, and that its worker runs. If it is gone for good, press Remove, which locks it out, or run `neurofed workers --remove NAME`. To let it come back later, press Forget, or run `neurofed workers --forget NAME`."
       - alert: NeuroFedNoProgress
         expr: max without (alert) (neurofed_alert{alert="NeuroFedNoProgress"})
         for: 30s
@@ -141,7 +141,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Workers that the run waits for: {{ $value }}"
-          action: "Start the missing workers, or stop the run and submit it for fewer."
+          action: "Start the missing workers. To train with fewer, press Train now, or run `neurofed resume RUN --min-workers N`."
       - alert: NeuroFedAccuracyDrop
         expr: >-
           neurofed_accuracy_ratio < max_over_time(neurofed_accuracy_ratio[30m]) - 0.10

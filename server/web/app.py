@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import re
 import time
+from collections.abc import AsyncIterator, Callable
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
@@ -30,9 +33,10 @@ from neurofed.report.step import summarize_step
 from neurofed.security.identity import Role
 from neurofed.storage.run_folder import SAMPLES_FOLDER
 from neurofed.system.commands import adapt_commands, add_connection
-from neurofed.v1.control_pb2 import InviteBoardResponse, ScoreSitesRequest
+from neurofed.v1.control_pb2 import InviteBoardResponse, RunSpec, ScoreSitesRequest
+from neurofed.web.effects import report_done
 from neurofed.web.repeats import AnswerRepeats
-from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
+from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body, while_awaited
 from server.boards.invitation import BoardInviter, find_name_problem
 from server.boards.options import BoardOptions
 from server.boards.registry import UNINSTALL_COMMAND
@@ -40,7 +44,6 @@ from server.fleet.service import FleetService
 from server.models import versions
 from server.rounds import samples
 from server.runs.queue import RunManager
-from server.runs.services import DRAIN_REASON
 from server.runs.subscription import STALL_S
 from server.web.attention import find_alerts
 from server.web.comparison import MAX_COMPARED, compare_view
@@ -50,9 +53,21 @@ from server.web.live_run import Feed, StreamPosition
 from server.web.live_runs import Feeds
 from server.web.preview import preview_run
 from server.web.prometheus import exposition
+from server.web.run_actions import RunActions
 from server.web.run_settings import describe_submission, list_preset_settings
-from server.web.submission import Estimator, find_similar_run, list_choices, list_parts, list_workloads, read_spec
+from server.web.submission import (
+    Estimator,
+    find_similar_run,
+    list_choices,
+    list_orders,
+    list_parts,
+    list_workloads,
+    read_spec,
+)
 from server.web.uploads import UploadPredictor
+from server.web.worker_actions import WorkerActions
+
+T = TypeVar("T")
 
 STATIC: Final = Path(__file__).with_name("static")
 MAX_VIEWERS: Final = 256
@@ -100,15 +115,13 @@ def build_app(
         Route("/api/runs/{run_id}/use", handlers.choose_model, methods=["POST"]),
         Route("/api/runs/{run_id}/predict", handlers.predict, methods=["POST"]),
         Route("/api/runs/{run_id}/sites", handlers.score_sites, methods=["POST"]),
-        Route("/api/runs/{run_id}/delete", handlers.delete, methods=["POST"]),
         Route("/api/models/unpin", handlers.unpin_model, methods=["POST"]),
-        Route("/api/runs/{run_id}/{action:str}", handlers.control, methods=["POST"]),
+        Route("/api/runs/{run_id}/{action:str}", handlers.act_on_run, methods=["POST"]),
+        Route("/api/runs/{run_id}/{action:str}/effect", handlers.foresee_on_run),
         Route("/api/workers", handlers.list_workers),
-        Route("/api/workers/{name}/drain", handlers.drain, methods=["POST"]),
-        Route("/api/workers/{name}/forget", handlers.forget, methods=["POST"]),
         Route("/api/workers/{name}/invite", handlers.invite, methods=["POST"]),
-        Route("/api/workers/{name}/remove", handlers.remove, methods=["POST"]),
-        Route("/api/workers/{name}/withdraw", handlers.withdraw, methods=["POST"]),
+        Route("/api/workers/{name}/{action:str}", handlers.act_on_worker, methods=["POST"]),
+        Route("/api/workers/{name}/{action:str}/effect", handlers.foresee_on_worker),
         Route("/api/workers/upgrade", handlers.invite_upgrade, methods=["POST"]),
     ]
     return Starlette(
@@ -119,13 +132,22 @@ def build_app(
 
 
 class EventStream(StreamingResponse):
-    """Server-Sent Events for one viewer. A viewer that does not read is disconnected."""
+    """Server-Sent Events for one viewer. A viewer that does not read, or has logged out, is disconnected."""
 
     media_type = "text/event-stream"
 
-    def __init__(self, feed: Feed, after: StreamPosition | None) -> None:
+    def __init__(
+        self, feed: Feed, after: StreamPosition | None, is_allowed: Callable[[], object] = lambda: True
+    ) -> None:
         self._feed = feed
-        super().__init__(feed.frames(after), headers={"x-accel-buffering": "no"})
+        super().__init__(self._follow(after, is_allowed), headers={"x-accel-buffering": "no"})
+
+    async def _follow(self, after: StreamPosition | None, is_allowed: Callable[[], object]) -> AsyncIterator[bytes]:
+        async with contextlib.aclosing(self._feed.frames(after)) as frames:
+            async for frame in frames:
+                if not is_allowed():
+                    return
+                yield frame
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Stream until the run ends or the viewer is disconnected."""
@@ -151,6 +173,7 @@ class _Handlers:
     ) -> None:
         self._runs, self._fleet, self._feeds, self._folder = runs, fleet, feeds, folder
         self._uploads = UploadPredictor()
+        self._on_runs, self._on_workers = RunActions(runs, fleet), WorkerActions(runs, fleet, inviter)
         self._inviter, self._estimator, self._exporter = inviter, Estimator(), ModelExporter()
         self._started_s = time.monotonic()
 
@@ -163,6 +186,10 @@ class _Handlers:
         entry = next((entry for entry in self._runs.entries() if entry.run_id == run_id), None)
         if entry and started and started != repr(entry.started_unix_s).removesuffix(".0"):
             raise RunStateError(f"{run_id} was deleted, and another run has its name; look at that one first")
+
+    async def _read_spec(self, request: Request) -> RunSpec:
+        body = await read_body(request, _MAX_SPEC_BYTES)
+        return await asyncio.to_thread(read_spec, body, list_offers(self._fleet.entries()), self._folder)
 
     async def healthz(self, _: Request) -> Response:
         """Answer health checks. A restart is the remedy for a queue whose thread has died."""
@@ -209,32 +236,25 @@ class _Handlers:
         runs = [(await self._feeds.get(name)).run for name in names]
         return JSONResponse(await asyncio.to_thread(compare_view, runs))
 
-    async def delete(self, request: Request) -> Response:
-        """Delete a run that has ended."""
-        self._require_same_run(request)
-        await asyncio.to_thread(self._runs.delete, request.path_params["run_id"])
-        return JSONResponse({"done": True})
-
     async def estimate(self, request: Request) -> Response:
         """The modelled cost of a run before it starts."""
-        boards = self._fleet.entries()
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards))
+        run = await self._read_spec(request)
         before = await asyncio.to_thread(find_similar_run, run, self._runs.entries(), self._folder)
-        return JSONResponse({**await self._estimator.estimate(run), "earlier": before})
+        return JSONResponse({**await while_awaited(request, self._estimator.estimate(run)), "earlier": before})
 
     async def list_announcements(self, request: Request) -> Response:
         """What a run would do and lack, before it is submitted."""
-        boards = self._fleet.entries()
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards))
+        run = await self._read_spec(request)
         found = await asyncio.to_thread(self._runs.list_announcements, run)
         return JSONResponse(await asyncio.to_thread(preview_run, run, found))
 
     async def submit(self, request: Request) -> Response:
-        """Queue a run, as `neurofed submit` does."""
-        boards = self._fleet.entries()
-        run = read_spec(await read_body(request, _MAX_SPEC_BYTES), list_offers(boards))
-        queued = await asyncio.to_thread(self._runs.submit, run, request.query_params.get("run_id", ""))
-        return JSONResponse({"run_id": queued.run_id})
+        """Queue a run as `neurofed submit` does, or one for each seed."""
+        run = await self._read_spec(request)
+        orders = list_orders(run, request.query_params.get("run_id", ""), request.query_params.get("seeds"))
+        names = [queued.run_id for queued in await asyncio.to_thread(self._runs.submit_all, orders)]
+        words = f"{', '.join(names)} {'is' if len(names) == 1 else 'are'} in the queue."
+        return report_done(words, run_id=names[0], run_ids=names)
 
     async def list_workers(self, _: Request) -> Response:
         """The workers with their processes and boards, the open invitations, and what needs care."""
@@ -254,7 +274,9 @@ class _Handlers:
         models = list(map(model_in_use_to_dict, deployed))
         invitations = list(map(invitation_to_dict, self._inviter.list_invitations()))
         answer = {"boards": boards, "invitations": invitations, "attention": active_alerts, "models": models}
-        return JSONResponse({**answer, "removable": self._inviter.ports is not None})
+        ports = self._inviter.ports
+        unlisted = await asyncio.to_thread(ports.registry.list_unlisted) if ports else []
+        return JSONResponse({**answer, "unlisted": unlisted, "removable": ports is not None})
 
     async def snapshot(self, request: Request) -> Response:
         """The current state of a run."""
@@ -270,7 +292,7 @@ class _Handlers:
         after = StreamPosition.parse(text)
         if text and after is None:
             return JSONResponse({"error": "`after` or Last-Event-ID is not the id of a frame or event"}, 400)
-        return EventStream(feed, after)
+        return EventStream(feed, after, lambda: request.state.gate.identify(request.headers))
 
     async def sample(self, request: Request) -> Response:
         """An image of a recent evaluation."""
@@ -329,51 +351,54 @@ class _Handlers:
 
     async def choose_model(self, request: Request) -> Response:
         """Let the boards follow a run, or pin its model of a round."""
-        text = request.query_params.get("round")
-        if text is not None and not re.fullmatch(r"[0-9]{1,9}", text):
-            raise ConfigError(f"round: expected the number of a round, got {text[:40]!r}")
-        await asyncio.to_thread(self._runs.choose_model, request.path_params["run_id"], int(text) if text else None)
-        return JSONResponse({"done": True})
+        run_id, pinned = request.path_params["run_id"], _read_number(request, "round", "the number of a round")
+        await asyncio.to_thread(self._runs.choose_model, run_id, pinned)
+        return report_done(f"The workers follow run {run_id}." if pinned is None else f"{run_id}@{pinned} is pinned.")
 
     async def unpin_model(self, request: Request) -> Response:
         """End the pin of a data name."""
         await asyncio.to_thread(self._runs.unpin_model, request.query_params.get("data", ""))
-        return JSONResponse({"done": True})
+        return report_done("The pin has ended, so the workers follow a run again.")
 
-    async def control(self, request: Request) -> Response:
-        """Pause, resume or stop a run."""
-        actions = {"pause": self._runs.pause, "resume": self._runs.resume, "stop": self._runs.stop}
-        action = actions.get(request.path_params["action"])
-        if action is None:
-            return JSONResponse({"error": f"unknown action; use one of {', '.join(actions)}"}, 404)
-        feed = await self._feeds.get(request.path_params["run_id"])
+    async def foresee_on_run(self, request: Request) -> Response:
+        """What an action would do to a run."""
+        runs = self._on_runs
+        foresee = _choose_action(
+            request, resume=runs.foresee_resume, stop=runs.foresee_stop, delete=runs.foresee_delete
+        )
         self._require_same_run(request)
-        await asyncio.to_thread(action, feed.run.run_id)
-        return JSONResponse({"done": True})
+        return (await asyncio.to_thread(foresee, request.path_params["run_id"])).to_response()
 
-    async def drain(self, request: Request) -> Response:
-        """Ask a worker to leave after its task."""
-        name = request.path_params["name"]
-        if not self._fleet.drain(DRAIN_REASON, name):
-            return JSONResponse({"error": f"no connected worker named {name!r}"}, 404)
-        return JSONResponse({"done": True})
+    async def act_on_run(self, request: Request) -> Response:
+        """Pause, resume, stop or delete a run."""
+        runs = self._on_runs
+        resume = partial(runs.resume, min_workers=_read_number(request, "min_workers", "a number of workers") or 0)
+        act: Callable[[str], str] = _choose_action(
+            request, pause=runs.pause, resume=resume, stop=runs.stop, delete=runs.delete
+        )
+        self._require_same_run(request)
+        return report_done(await asyncio.to_thread(act, request.path_params["run_id"]))
 
-    async def forget(self, request: Request) -> Response:
-        """Remove a worker that will not come back from the list."""
-        name = request.path_params["name"]
-        if not self._fleet.forget(name):
-            return JSONResponse({"error": self._fleet.explain_not_forgotten(name)}, 404)
-        return JSONResponse({"done": True})
+    async def foresee_on_worker(self, request: Request) -> Response:
+        """What an action would do to a worker or an invitation, and to the runs."""
+        workers = self._on_workers
+        foresee = _choose_action(
+            request,
+            drain=workers.foresee_drain,
+            forget=workers.foresee_forget,
+            remove=workers.foresee_remove,
+            withdraw=workers.foresee_withdraw,
+        )
+        return (await asyncio.to_thread(foresee, request.path_params["name"])).to_response()
 
-    async def remove(self, request: Request) -> Response:
-        """Refuse a board from now on."""
-        words = self._inviter.require_registry(for_page=True).remove(request.path_params["name"])
-        return JSONResponse({"done": True, "words": words, "command": UNINSTALL_COMMAND})
-
-    async def withdraw(self, request: Request) -> Response:
-        """End an invitation."""
-        words = self._inviter.require_registry(for_page=True).withdraw(request.path_params["name"])
-        return JSONResponse({"done": True, "words": words})
+    async def act_on_worker(self, request: Request) -> Response:
+        """Drain, forget or remove a worker, or withdraw an invitation."""
+        workers = self._on_workers
+        act = _choose_action(
+            request, drain=workers.drain, forget=workers.forget, remove=workers.remove, withdraw=workers.withdraw
+        )
+        words = act(request.path_params["name"])
+        return report_done(words, command=UNINSTALL_COMMAND) if UNINSTALL_COMMAND in words else report_done(words)
 
     async def invite(self, request: Request) -> Response:
         """The invitation with which a new board joins."""
@@ -386,6 +411,19 @@ class _Handlers:
     async def invite_upgrade(self, _: Request) -> Response:
         """The invitation that upgrades installed boards."""
         return _format_invitation(await self._inviter.invite_upgrade(for_page=True))
+
+
+def _choose_action(request: Request, **actions: T) -> T:
+    if request.path_params["action"] not in actions:
+        raise HTTPException(404, f"unknown action; use one of {', '.join(actions)}")
+    return actions[request.path_params["action"]]
+
+
+def _read_number(request: Request, name: str, expected: str) -> int | None:
+    text = request.query_params.get(name)
+    if text is not None and not re.fullmatch(r"[0-9]{1,9}", text):
+        raise ConfigError(f"{name}: expected {expected}, got {text[:40]!r}")
+    return None if text is None else int(text)
 
 
 def _format_invitation(invitation: InviteBoardResponse) -> Response:

@@ -23,6 +23,10 @@ def compare_view(runs: Sequence[Run]) -> JsonObject:
     tables = build_group_tables(data) if has_means(data) else ()
     return {
         **figure._asdict(),
+        "legend": [
+            (f"{words} {'Run' if len(group['runs']) == 1 else 'Runs'}: {', '.join(group['runs'])}.", colour)
+            for (words, colour), group in zip(figure.legend, data["groups"], strict=True)
+        ],
         "charts": [TEMPLATES.render("chart.svg", chart=chart) for chart in figure.charts],
         "groups": [group["runs"] for group in data["groups"]],
         "tables": [{"head": table.head, "rows": table.rows} for table in tables],

@@ -15,7 +15,7 @@ import logging
 import secrets
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -120,7 +120,7 @@ class Feed:
             "boards": self._boards(),
         }
 
-    async def frames(self, after: StreamPosition | None) -> AsyncIterator[bytes]:
+    async def frames(self, after: StreamPosition | None) -> AsyncGenerator[bytes, None]:
         """Messages for a viewer, until the run ends or the viewer falls behind.
 
         Args:

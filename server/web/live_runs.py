@@ -8,11 +8,11 @@ from weakref import WeakValueDictionary
 
 from neurofed.errors import RunNotFoundError
 from neurofed.events.log import read_tail
-from neurofed.events.summary import is_over
+from neurofed.events.summary import TRAINING_STATES, is_over
 from neurofed.report.data import JsonObject
 from neurofed.security.expiry import CertificateExpiry
 from neurofed.storage.run_folder import EVENTS_FILE
-from neurofed.v1.control_pb2 import RunEntry, RunState
+from neurofed.v1.control_pb2 import RunEntry
 from server.fleet.service import FleetService
 from server.runs.index import make_entry
 from server.runs.queue import RunManager
@@ -22,7 +22,6 @@ from server.web.live_run import Feed, FeedStart
 
 _MAX_IDLE_FEEDS: Final = 8
 _TAIL_BYTES: Final = 1 << 18
-_TRAINING_STATES: Final = frozenset({RunState.RUN_STATE_RUNNING, RunState.RUN_STATE_PAUSING})
 
 
 class Feeds:
@@ -47,7 +46,7 @@ class Feeds:
     def active(self) -> str:
         """Name of the training run, else of the newest; empty if there is none."""
         entries = self._runs.entries()
-        busy = next((entry for entry in entries if entry.state in _TRAINING_STATES), None)
+        busy = next((entry for entry in entries if entry.state in TRAINING_STATES), None)
         found = busy or next(iter(entries), None)
         return found.run_id if found else ""
 

@@ -13,6 +13,7 @@ from neurofed.link.addresses import join_address, split_address
 from neurofed.security.options import Security, is_loopback
 from neurofed.web.connections import HttpPort
 from neurofed.web.gate import AccessControl, TrustedUsersOnly, read_tokens
+from neurofed.web.logins import LOGINS_FILE
 from server.boards.invitation import BoardInviter
 from server.fleet.service import FleetService
 from server.runs.queue import RunManager
@@ -70,8 +71,9 @@ class WebServer:
             inviter: makes the invitations for boards.
         """
         self._feeds = Feeds(runs, fleet)
+        hosts = frozenset({self._host, "localhost"})
         gate = AccessControl(
-            build_app(runs, fleet, self._feeds, folder, inviter), self._tokens, frozenset({self._host, "localhost"})
+            build_app(runs, fleet, self._feeds, folder, inviter), self._tokens, hosts, folder / LOGINS_FILE
         )
         app = gate if self._tokens else TrustedUsersOnly(gate, _TOKENS_ADVICE)
         self._task = asyncio.create_task(self._port.serve(app, _MAX_CONNECTIONS))

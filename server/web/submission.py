@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import json
 import os
+import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -23,6 +25,7 @@ from neurofed.storage.run_folder import REPORT_FILE
 from neurofed.storage.text_files import read_json
 from neurofed.v1.control_pb2 import RunEntry, RunSpec
 from neurofed.v1.fleet_pb2 import DataOffer
+from server.models.origin import Origin, choose_like, read_origin
 from server.runs import validation
 from workloads import registry
 from workloads.base import Workload
@@ -31,9 +34,10 @@ from workloads.traits import describe_settings
 
 _ESTIMATE_TIMEOUT_S: Final = 300.0
 _MAX_REPORTS: Final = 5
+_MAX_SEEDS: Final = 100
 
 
-def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
+def read_spec(body: bytes, offers: Sequence[DataOffer] = (), runs: Path | None = None) -> RunSpec:
     """A run's specification from JSON with fields of `RunSpec`. The others have the defaults of `neurofed submit`.
 
     The further key `set` has a list of `KIND.KEY=VALUE`, as `--set` takes them.
@@ -41,6 +45,7 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
     Args:
         body: the JSON text.
         offers: the workers' private data. They decide the workload and the preset, if a run on them names none.
+        runs: the folder of runs. The model of `initial` decides them before the data do.
 
     Raises:
         ConfigError: if the text is not JSON, or a field is unknown or has a wrong value.
@@ -49,11 +54,13 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
         fields = parse_json(body)
         if not isinstance(fields, dict):
             raise TypeError(type(fields).__name__)
-        settings = spec.parse_settings(_require_list(fields.pop("set", [])))
+        settings = spec.parse_settings(_require_list(fields.pop("set", [])), "settings")
         run = ParseDict(fields, spec.default_spec())
     except (ValueError, AttributeError, TypeError, ParseError) as error:
         raise ConfigError(f"the request is not a JSON object with fields of RunSpec: {error}") from None
     _add_settings(run, settings)
+    if runs and run.initial:
+        _follow_initial(run, fields, read_origin(runs, run.initial), offers)
     if run.data and "workload" not in fields and not takes_private_data(run.workload, run.preset):
         choice = choose_workload(run.data, offers, run.settings)
         run.workload = choice.workload
@@ -69,6 +76,36 @@ def read_spec(body: bytes, offers: Sequence[DataOffer] = ()) -> RunSpec:
         registry.set_default_codecs(run)
     spec.validate(run)
     return run
+
+
+def _follow_initial(run: RunSpec, fields: dict[str, Any], origin: Origin | None, offers: Sequence[DataOffer]) -> None:
+    """Add to the run and to its stated `fields` what the initial model decides."""
+    chosen: dict[str, Any] = choose_like(origin, fields.get("workload"), fields.get("preset"))
+    holders = sum(offer.name == run.data for offer in offers)
+    if "workload" in chosen and "workers" not in fields and holders:  # as if the data had chosen the workload
+        chosen["workers"] = holders
+    for name, value in chosen.items():
+        setattr(run, name, value)
+    fields.update(chosen)
+
+
+def list_orders(run: RunSpec, name: str, seeds: str | None) -> list[tuple[RunSpec, str]]:
+    """The runs of a request, with their names. Each of several `seeds`, such as `0,1,2`, gets the run `NAME-seedN`.
+
+    Raises:
+        ConfigError: if the seeds are malformed, or too many.
+    """
+    if seeds is None:
+        return [(run, name)]
+    if not re.fullmatch(rf"[0-9]{{1,18}}(,[0-9]{{1,18}}){{0,{_MAX_SEEDS - 1}}}", seeds):
+        raise ConfigError(f"seeds: expected up to {_MAX_SEEDS} whole numbers such as 0,1,2, got {seeds[:40]!r}")
+    numbers = dict.fromkeys(map(int, seeds.split(",")))
+    orders = []
+    for seed in numbers:
+        own = copy.copy(run)
+        own.seed = seed
+        orders.append((own, f"{name}-seed{seed}" if name and len(numbers) > 1 else name))
+    return orders
 
 
 def _choose_preset(workload: str, data_name: str, offers: Sequence[DataOffer], settings: Mapping[str, str]) -> str:
@@ -168,38 +205,41 @@ class Estimator:
     """Estimates the cost of runs in another process, because a task can need much memory. One at a time."""
 
     def __init__(self) -> None:
-        self._process: asyncio.subprocess.Process | None = None
+        self._turn = asyncio.Lock()
 
     async def estimate(self, run: RunSpec) -> dict[str, Any]:
-        """The fields of `worker.estimate.Estimate`.
+        """The fields of `worker.estimate.Estimate`. If the call is cancelled, its process ends.
 
         Raises:
             ConfigError: if the run is wrong, or its cost cannot be modelled.
-            RunStateError: if a later call has replaced this one, or it took too long.
+            RunStateError: if its process was killed, or took too long.
         """
         await asyncio.to_thread(validation.check, run)
-        if self._process:
-            self._process.kill()
-        pipe = asyncio.subprocess.PIPE
-        process = self._process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "worker.estimate"),
-            stdin=pipe,
-            stdout=pipe,
-            stderr=asyncio.subprocess.DEVNULL,
-            env={**os.environ, "OMP_NUM_THREADS": "1"},
-        )
-        try:
-            async with asyncio.timeout(_ESTIMATE_TIMEOUT_S):
-                output, _ = await process.communicate(json.dumps(spec.to_run_config(run)).encode())
-        except TimeoutError:
-            process.kill()
-            raise RunStateError(f"the estimate took longer than {_ESTIMATE_TIMEOUT_S:g} s") from None
-        finally:
-            if self._process is process:
-                self._process = None
-        if process.returncode:
-            raise RunStateError("the estimate was interrupted; try again")
+        async with self._turn:
+            output = await _run_estimate(run)
         answer: dict[str, Any] = parse_json(output)
         if "error" in answer:
             raise ConfigError(answer["error"])
         return answer
+
+
+async def _run_estimate(run: RunSpec) -> bytes:
+    pipe = asyncio.subprocess.PIPE
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "worker.estimate"),
+        stdin=pipe,
+        stdout=pipe,
+        stderr=asyncio.subprocess.DEVNULL,
+        env={**os.environ, "OMP_NUM_THREADS": "1"},
+    )
+    try:
+        async with asyncio.timeout(_ESTIMATE_TIMEOUT_S):
+            output, _ = await process.communicate(json.dumps(spec.to_run_config(run)).encode())
+    except TimeoutError:
+        raise RunStateError(f"the estimate took longer than {_ESTIMATE_TIMEOUT_S:g} s") from None
+    finally:
+        if process.returncode is None:
+            process.kill()
+    if process.returncode:
+        raise RunStateError("the estimate was interrupted; try again")
+    return output

@@ -17,7 +17,9 @@ from support.backbones import write_tiny_resnet
 from support.browser import (
     OPERATOR,
     VIEWER,
+    await_heading,
     board_row,
+    button,
     guarded,
     log_in,
     open_board,
@@ -115,14 +117,6 @@ def open_labelling(look, site, **screen):
     return page
 
 
-def button(page, name):
-    return page.get_by_role("button", name=name, exact=True)
-
-
-def await_heading(page, words):
-    page.locator(".heading h1", has_text=words).wait_for()
-
-
 def queue(site, name, **options):
     options = {"workload": "image-classification", "preset": "tiny", "workers": ABSENT, **options}
     site.client.submit(neurofed.run_spec(**options), name)
@@ -183,7 +177,8 @@ def test_a_double_click_on_any_button_changes_one_thing_once(look, site):
     (name,) = list_states(site).keys() - before.keys()
     page.locator("#run-waits", has_text=f"Waits for {ABSENT} workers").wait_for()
     clicks.press("Pause", f"runs/{name}/pause", until=clicks.shows(".heading h1", "paus"))
-    clicks.press("Resume", f"runs/{name}/resume", until=clicks.shows(".heading h1", "waiting"))
+    clicks.press("Resume", until=page.locator("#ask").is_visible)
+    clicks.press(f"Wait for {ABSENT} workers", f"runs/{name}/resume", until=clicks.shows(".heading h1", "waiting"))
     clicks.confirm("Stop", f"runs/{name}/stop", until=clicks.shows(".heading h1", "stopped"))
     clicks.confirm("Delete", f"runs/{name}/delete", until=clicks.shows("#toast", "is deleted"))
 
@@ -203,7 +198,7 @@ def test_a_double_click_on_any_button_changes_one_thing_once(look, site):
         clicks.confirm(f"{action} {board}", f"workers/{board}/{action.lower()}", until=row.is_hidden)
     button(page, "Close").click()
     open_board(page, "gate")
-    page.route("**/drain", lambda route: route.fulfill(json={"done": True}))  # the other tests need this worker
+    page.route("**/drain", lambda route: route.fulfill(json={"words": "gate will leave"}))  # other tests need it
     clicks.confirm("Drain gate", "workers/gate/drain", until=clicks.shows("#toast", "will leave"))
     assert clicks.sent == clicks.wanted
 
@@ -462,10 +457,10 @@ def test_forgotten_and_removed_workers_leave_the_table(look, site):
     open_board(page, "pi-4")
     button(page, "Remove pi-4").click()
     page.locator("#ask-yes").click()
-    button(page, "Copy: Uninstall pi-4").wait_for()
+    button(page, "Copy: Uninstall").wait_for()
     button(page, "Close").click()
     board_row(page, "pi-4").wait_for(state="hidden")
-    button(page, "Show 2 former workers of this run").click()
+    button(page, "Show 2 former workers").click()
     assert [board_row(page, name).locator(".pill").inner_text() for name in ("pi-3", "pi-4")] == ["former"] * 2
 
 

@@ -101,6 +101,6 @@ def test_a_corrected_label_gives_the_corrected_answer(look, tmp_path, pictures):
         page.get_by_role("button", name="Delete class").click()
         page.locator("#ask-yes").click()
         page.get_by_role("button", name="Undo: shut deleted").wait_for()
-        assert [path.name for path in train.iterdir()] == ["open"]
+        assert {path.parent.name for path in train.glob("*/*")} == {"open"}
     # A preview can be on its way while its file moves
     look.complaints[:] = [text for text in look.complaints if not re.search("404.*api/example", text)]

@@ -323,7 +323,9 @@ def test_three_cameras_refuse_swapped_labels_until_they_are_corrected(
     for number in (3, 4):
         label(at_night=True, swaps=True)
         assert await_cycle(number)["standing"]["model_round"] == 2
-        wait_until(lambda: all("The boards use gates@2." in ask(board, "api/board")["refusal"] for board in boards))
+        wait_until(
+            lambda: all("The boards use gates@2." in str(ask(board, "api/board")["refusal"]) for board in boards)
+        )
 
     for board, name in itertools.product(boards, other):
         files = (reader.folder / f"gate-{board}" / name).glob("*.jpg")

@@ -86,6 +86,16 @@ def wait_until(page: Any, holds: Callable[[], bool], what: str) -> None:
         page.wait_for_timeout(50)
 
 
+def button(within: Any, name: str) -> Any:
+    """The button with exactly this name."""
+    return within.get_by_role("button", name=name, exact=True)
+
+
+def await_heading(page: Any, words: str) -> None:
+    """Wait until the dashboard shows a run in a state, such as `first running`."""
+    page.locator(".heading h1", has_text=words).wait_for()
+
+
 def board_row(page: Any, name: str) -> Any:
     """The row of a board, with its details."""
     return page.locator(".worker", has=page.get_by_role("button", name=name, exact=True))

@@ -193,7 +193,8 @@ class TaskRunner:
                 return
             is_expected = isinstance(error, NeuroFedError)  # its text says all
             _LOG.error("task %s failed: %s", task.task_id, error, exc_info=not is_expected)
-            finished = FinishedTask(task, _error_result(task, f"{type(error).__name__}: {error}"))
+            reason = str(error) if is_expected else f"{type(error).__name__}: {error}"
+            finished = FinishedTask(task, _error_result(task, reason))
         if self._running is running:
             self._running = None
             self.busy.clear()

@@ -21,6 +21,8 @@ from starlette.routing import Route
 from neuro_engine.nesting import parse_json
 from neurofed.errors import ConfigError, DataError, RunStateError
 from neurofed.events.summary import one_line
+from neurofed.units import format_quantity
+from neurofed.web.effects import Choice, Effect
 from neurofed.web.repeats import AnswerRepeats
 from neurofed.web.routes import ERROR_HANDLERS, build_page_routes, read_body
 from worker.camera import BoardCamera, CameraAnswer
@@ -41,8 +43,8 @@ _MAX_FRAMES: Final = 1000
 _TOP: Final = 3
 _SHOWN_ANSWERS: Final = 4
 """So many of the last live frames can still be fetched and kept."""
-_Change = Callable[[dict[str, Any]], dict[str, Any] | None]
-"""Takes the fields of a request, and may return some for the answer."""
+_Change = Callable[[dict[str, Any], str], dict[str, Any] | None]
+"""Takes the fields of a request and the person who sends it, and may return some for the answer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +93,7 @@ def build_app(board: Board) -> Starlette:
         Route("/api/live/{number:int}", page.send_live_frame),
         Route("/api/frames/{name}", page.send_frame),
         Route("/api/example", page.send_example),
+        Route("/api/delete-class/effect", page.foresee_class_deletion),
         *(Route(f"/api/{name}", _take_json(change), methods=["POST"]) for name, change in changes.items()),
     ]
     return Starlette(routes=routes, middleware=[Middleware(AnswerRepeats)], exception_handlers=ERROR_HANDLERS)
@@ -106,7 +109,7 @@ class _Page:
         board = self._board
         model = self._find_model()
         waiting = self._labeller.list_waiting()
-        step = self._labeller.get_last_step()
+        step = self._labeller.get_last_step(request.state.caller.person)
         try:
             sizes = self._labeller.count_examples()
             problem = ""
@@ -137,7 +140,7 @@ class _Page:
                     for name in dict.fromkeys([*keys, *names])
                 ],
                 "labels": labels,
-                "refusal": one_line(board.get_refusal()),
+                "refusal": _describe_refusal(board.get_refusal()),
                 "waiting": len(waiting),
                 "max_waiting": KEEP_MAX_FILES,
                 **shown,
@@ -168,36 +171,46 @@ class _Page:
             raise HTTPException(404, "no readable example has this path") from None
         return Response(content, media_type=media_type)
 
-    def label(self, fields: dict[str, Any]) -> None:
-        self._labeller.label(_get_frames(fields), _get_field(fields, "class", str), self._list_model_classes())
+    def foresee_class_deletion(self, request: Request) -> Response:
+        label = request.query_params.get("class", "")
+        examples = format_quantity(self._labeller.count_deletable(label), "example")
+        paragraphs = [f"This board no longer trains on its {examples}. Undo brings the class back."]
+        if label in self._list_model_classes():
+            paragraphs.append("The deployed model can still answer with this class, so its name stays in the list.")
+        return Effect(f"Delete the class {label}?", paragraphs, [Choice("Delete")]).to_response()
 
-    def discard(self, fields: dict[str, Any]) -> None:
-        self._labeller.discard(_get_frames(fields))
+    def label(self, fields: dict[str, Any], person: str) -> None:
+        frames, label = _get_frames(fields), _get_field(fields, "class", str)
+        self._labeller.label(frames, label, self._list_model_classes(), person)
 
-    def undo(self, fields: dict[str, Any]) -> None:
-        self._labeller.undo(_get_field(fields, "number", int))
+    def discard(self, fields: dict[str, Any], person: str) -> None:
+        self._labeller.discard(_get_frames(fields), person)
 
-    def add_class(self, fields: dict[str, Any]) -> None:
+    def undo(self, fields: dict[str, Any], person: str) -> None:
+        self._labeller.undo(_get_field(fields, "number", int), person)
+
+    def add_class(self, fields: dict[str, Any], _person: str) -> None:
         self._labeller.add_class(_get_field(fields, "class", str), self._list_model_classes())
 
-    def relabel(self, fields: dict[str, Any]) -> None:
-        self._labeller.relabel(_get_frames(fields), _get_field(fields, "class", str), self._list_model_classes())
+    def relabel(self, fields: dict[str, Any], person: str) -> None:
+        paths, label = _get_frames(fields), _get_field(fields, "class", str)
+        self._labeller.relabel(paths, label, self._list_model_classes(), person)
 
-    def delete(self, fields: dict[str, Any]) -> None:
-        self._labeller.delete(_get_frames(fields))
+    def delete(self, fields: dict[str, Any], person: str) -> None:
+        self._labeller.delete(_get_frames(fields), person)
 
-    def rename_class(self, fields: dict[str, Any]) -> None:
-        label = _get_field(fields, "class", str)
-        self._labeller.rename_class(label, _get_field(fields, "name", str), self._list_model_classes())
+    def rename_class(self, fields: dict[str, Any], person: str) -> None:
+        label, name = _get_field(fields, "class", str), _get_field(fields, "name", str)
+        self._labeller.rename_class(label, name, self._list_model_classes(), person)
 
-    def delete_class(self, fields: dict[str, Any]) -> None:
-        self._labeller.delete_class(_get_field(fields, "class", str))
+    def delete_class(self, fields: dict[str, Any], person: str) -> None:
+        self._labeller.delete_class(_get_field(fields, "class", str), self._list_model_classes(), person)
 
-    def keep(self, fields: dict[str, Any]) -> dict[str, Any]:
+    def keep(self, fields: dict[str, Any], _person: str) -> dict[str, Any]:
         path = self._require_camera().keep(self._find_shown(_get_field(fields, "number", int)), always=True)
         return {"frame": path and path.name}
 
-    def crop(self, fields: dict[str, Any]) -> None:
+    def crop(self, fields: dict[str, Any], _person: str) -> None:
         self._require_camera().set_crop(parse_crop(fields.get("crop")))
 
     def _describe_waiting(self, waiting: list[Path], offset: int) -> dict[str, Any]:
@@ -253,6 +266,13 @@ def _describe_view(label: str | None, total: int, offset: int) -> dict[str, Any]
     return {"class": label, "total": total, "offset": offset, "page_size": _MAX_FRAMES}
 
 
+def _describe_refusal(reason: str) -> dict[str, str] | None:
+    effect = "The last training was refused, so the newest labels are not in the model."
+    return (
+        {"effect": f"{effect} A corrected label starts the next one.", "reason": one_line(reason)} if reason else None
+    )
+
+
 def _describe_step(step: Step) -> dict[str, Any]:
     return {"number": step.number, "kind": step.kind, "class": step.label, "frames": len(step.moves)}
 
@@ -291,7 +311,7 @@ def _take_json(change: _Change) -> Callable[[Request], Awaitable[Response]]:
             fields = None
         if not isinstance(fields, dict):
             raise ConfigError("the request's content is not a JSON object")
-        answer = await asyncio.to_thread(change, fields)
+        answer = await asyncio.to_thread(change, fields, request.state.caller.person)
         return JSONResponse({"done": True, **(answer or {})})
 
     return handle

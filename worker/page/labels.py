@@ -40,6 +40,7 @@ class Step:
 
     Attributes:
         number: identifies it.
+        person: who has made it. Nobody else can undo it.
         kind: the route that has made it.
         label: the class that the files have got, or that was deleted; None if they have got none.
         earlier_label: the name that a renamed class had.
@@ -47,16 +48,23 @@ class Step:
     """
 
     number: int
+    person: str
     kind: Literal["label", "discard", "relabel", "delete", "rename-class", "delete-class"]
     label: str | None = None
     earlier_label: str = ""
     moves: list[tuple[Path, Path]] = field(default_factory=list)
+
+    def overlaps(self, other: Step) -> bool:
+        """Whether another step has moved one of this step's folders, or anything into or out of one."""
+        own = [path for move in self.moves for path in move]
+        return any(path.is_relative_to(folder) for move in other.moves for path in move for folder in own)
 
 
 class Labeller:
     """Any thread may use it. A frame is on the disk at every moment, also if the power fails.
 
     Its methods raise `ConfigError` for a wrong request, `RunStateError` for an outdated one, and `StorageError`.
+    `person` says who acts, because each person can undo only their own steps.
 
     Args:
         folder: the private data.
@@ -79,10 +87,10 @@ class Labeller:
         """The frames that wait for a label, the oldest first."""
         return [self._waiting / name for name in list_unlabelled(self._waiting)]
 
-    def get_last_step(self) -> Step | None:
+    def get_last_step(self, person: str = "") -> Step | None:
         """The step that `undo` would take back."""
         with self._lock:
-            return self._steps[-1] if self._steps else None
+            return self._find_last_step(person)
 
     def count_examples(self) -> dict[str, int]:
         """The number of examples of each class, also of empty ones."""
@@ -111,23 +119,23 @@ class Labeller:
             self._make_class(name := normalize_name(name.strip()), known)
         return name
 
-    def label(self, frames: Sequence[str], label: str, known: Collection[str] = ()) -> None:
+    def label(self, frames: Sequence[str], label: str, known: Collection[str] = (), person: str = "") -> None:
         """Move waiting frames into a class, which is added if it is new. `known` are the classes of the model."""
         with self._lock:
             self._require_waiting(frames)
             label = normalize_name(label)
             folder = self._make_class(label, known)
-            self._move_waiting(Step(next(self._numbers), "label", label), frames, folder)
+            self._move_waiting(Step(next(self._numbers), person, "label", label), frames, folder)
 
-    def discard(self, frames: Sequence[str]) -> None:
+    def discard(self, frames: Sequence[str], person: str = "") -> None:
         """Move waiting frames aside. Earlier ones are deleted once no step can bring them back."""
         with self._lock:
             self._require_waiting(frames)
             folder = self._waiting / DISCARDED_FOLDER
-            self._move_waiting(Step(next(self._numbers), "discard"), frames, folder)
+            self._move_waiting(Step(next(self._numbers), person, "discard"), frames, folder)
             delete_oldest(folder, KEEP_MAX_FILES, self._limit_discards())
 
-    def relabel(self, paths: Sequence[str], label: str, known: Collection[str] = ()) -> None:
+    def relabel(self, paths: Sequence[str], label: str, known: Collection[str] = (), person: str = "") -> None:
         """Move examples into another class. Each keeps its split and its session."""
         with self._lock:
             self._require_no_tables()
@@ -136,16 +144,16 @@ class Labeller:
             self._make_class(label, known)
             name = self._scan().find_top_folder(label).name
             moves = ((self._folder / e.path, self._choose_target(e, name)) for e in entries if e.label != label)
-            self._move(Step(next(self._numbers), "relabel", label), moves)
+            self._move(Step(next(self._numbers), person, "relabel", label), moves)
 
-    def delete(self, paths: Sequence[str]) -> None:
+    def delete(self, paths: Sequence[str], person: str = "") -> None:
         """Move examples to `DELETED_FOLDER`."""
         with self._lock:
             self._require_no_tables()
             files = [self._folder / entry.path for entry in self._find_entries(paths)]
-            self._move_to_deleted(Step(next(self._numbers), "delete"), files)
+            self._move_to_deleted(Step(next(self._numbers), person, "delete"), files)
 
-    def rename_class(self, label: str, name: str, known: Collection[str] = ()) -> None:
+    def rename_class(self, label: str, name: str, known: Collection[str] = (), person: str = "") -> None:
         """Rename the folders of a class in all splits. A run keeps the class, and its model gets the new name."""
         with self._lock:
             folders = self._list_class_folders(label)
@@ -158,19 +166,30 @@ class Labeller:
             if name not in known:
                 _check_name(name, {*classes.folders, *known} - {label})
             record_rename(self._folder, label, name)
-            self._move(Step(next(self._numbers), "rename-class", name, label), moves)
+            self._move(Step(next(self._numbers), person, "rename-class", name, label), moves)
             self.keys.swap(label, name)
 
-    def delete_class(self, label: str) -> None:
-        """Move the folders of a class to `DELETED_FOLDER`."""
+    def count_deletable(self, label: str) -> int:
+        """The number of examples that `delete_class` would move. It raises the same errors."""
         with self._lock:
-            self._move_to_deleted(Step(next(self._numbers), "delete-class", label), self._list_class_folders(label))
+            self._list_class_folders(label)
+            return self._scan().sizes[label]
 
-    def undo(self, number: int) -> None:
-        """Move the files of the last step back. Its `number` shows that nobody has labelled since."""
+    def delete_class(self, label: str, known: Collection[str] = (), person: str = "") -> None:
+        """Move the folders of a class to `DELETED_FOLDER`. `known` are the classes of the model."""
         with self._lock:
-            if not self._steps or (step := self._steps[-1]).number != number:
-                raise RunStateError("this is no longer the last step, so it was not undone")
+            step = Step(next(self._numbers), person, "delete-class", label)
+            self._move_to_deleted(step, self._list_class_folders(label))
+            if label in known:  # without a folder, the model's class would get back the name from before a rename
+                self._make_class(label, known)
+
+    def undo(self, number: int, person: str = "") -> None:
+        """Move the files of a person's last step back. Its `number` shows that the page has offered this step."""
+        with self._lock:
+            step = self._find_last_step(person)
+            if step is None or step.number != number:
+                raise RunStateError("this is no longer the last step of yours, so it was not undone")
+            self._require_untouched(step)
             if step.kind in ("label", "discard"):
                 mark_unlabelled(self._waiting)
             missing = [target for _, target in step.moves if not os.path.lexists(target)]
@@ -180,12 +199,25 @@ class Labeller:
                     make_folder(source.parent)
                     move_file(target, source)
                     self._count(step, -1)
-            self._steps.pop()
+            self._steps.remove(step)
             if step.label and step.earlier_label:
                 record_rename(self._folder, step.label, step.earlier_label)
                 self.keys.swap(step.label, step.earlier_label)
             if missing:
-                raise RunStateError(f"{len(missing)} files are no longer in {missing[0].parent}, and cannot come back")
+                raise RunStateError(
+                    f"{len(missing)} of {len(step.moves)} files are no longer in {missing[0].parent}, and stay where "
+                    "they are: somebody else may have moved them"
+                )
+
+    def _find_last_step(self, person: str) -> Step | None:
+        return next((step for step in reversed(self._steps) if step.person == person), None)
+
+    def _require_untouched(self, step: Step) -> None:
+        """Moving a class's folder back would also move what others have done to it since."""
+        later = (other for other in self._steps if other.number > step.number)
+        if step.kind in ("rename-class", "delete-class") and any(map(step.overlaps, later)):
+            self._steps.remove(step)
+            raise RunStateError(f"somebody else has changed the class {step.label!r} since, so your step stays")
 
     def _limit_discards(self) -> set[str]:
         """Drop the oldest discards from the steps if they have too many frames. Returns the frames of the others."""

@@ -35,20 +35,24 @@ class LabelProgress:
     ) -> dict[str, Any] | None:
         """The numbers of `new` changes and of all that are `needed`, and the `obstacle`. None without sums.
 
+        `held_out` counts the new examples that are no change, because they will only score the model.
         `classes` are the model's own names, so that a renamed class is no change.
         """
         if (last := self._last) and last[0] is listing and last[1:3] == (run, round_number):
             return last[3]
-        progress = None
+        progress: dict[str, Any] | None = None
         with contextlib.suppress(DataError, OSError):  # a round may be replacing the state
             history = read_history(self._state_dir / run / f"{STATE_PREFIX}{self._data}") or SplitHistory()
             contents = hash_contents(self._folder, listing.examples)
-            examples = upgrade_contents(history, self._folder, contents).choose_sides(listing, contents)
+            history = upgrade_contents(history, self._folder, contents)
+            examples = history.choose_sides(listing, contents)
             names = dict(zip(apply_renames(self._folder, classes), classes, strict=True))
             training = [one._replace(label=names.get(one.label, one.label)) for one in examples if not one.held_out]
             pending = find_pending(self._state_dir / run, self._data, self._folder, training)
             if pending:
                 needed = 0 if self._trusts else (pending.changed + pending.needed or MIN_NEW_EXAMPLES)
-                progress = {"new": pending.changed, "needed": needed, "obstacle": pending.obstacle}
+                held_out = {one.path for one in examples if one.held_out} - history.select_held_out_contents(contents)
+                progress = {"new": pending.changed, "needed": needed, "held_out": len(held_out)}
+                progress["obstacle"] = pending.obstacle
         self._last = (listing, run, round_number, progress)
         return progress

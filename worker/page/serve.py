@@ -22,6 +22,7 @@ from neurofed.security.private import write_private
 from neurofed.security.self_signed import load_self_signed
 from neurofed.web import connections
 from neurofed.web.gate import AccessControl, read_tokens
+from neurofed.web.logins import LOGINS_FILE
 from worker.page.app import Board, build_app
 
 _LOG = logging.getLogger(__name__)
@@ -49,7 +50,7 @@ def serve_page(board: Board, listen: str, state_dir: Path, tls_dir: Path | None 
     if not (token_file := state_dir / TOKEN_FILE).exists():
         write_private(token_file, f"{Role.OPERATOR} {_make_token()}\n".encode())
     tls = None if is_loopback(host) else _load_certificate(host, state_dir, tls_dir)
-    gate = AccessControl(build_app(board), read_tokens(token_file), frozenset())
+    gate = AccessControl(build_app(board), read_tokens(token_file), frozenset(), state_dir / LOGINS_FILE)
     port = connections.serve_in_thread(gate, host, port, tls)
 
     def update_url() -> str:

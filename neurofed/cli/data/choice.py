@@ -1,4 +1,4 @@
-"""Fills in workload, preset and number of workers from the data of `--data`, where the user has named none."""
+"""Fills in workload, preset and number of workers from `--initial` and `--data`, where the user has named none."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ import contextlib
 import os
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from neurofed.cli import numbers
 from neurofed.cli.options import is_default
@@ -20,6 +21,9 @@ from neurofed.units import format_quantity
 from neurofed.v1.fleet_pb2 import DataOffer
 from neurofed.v1.monitor_pb2 import WorkerEntry
 
+if TYPE_CHECKING:
+    from server.models.origin import Origin
+
 
 def needs_workload(options: Mapping[str, Any]) -> bool:
     """Whether the run has private data, and a default workload that cannot use them."""
@@ -28,6 +32,19 @@ def needs_workload(options: Mapping[str, Any]) -> bool:
     if not options["data"] or not is_default("workload"):
         return False
     return not takes_private_data(options["workload"], options["preset"])
+
+
+def choose_like_initial(options: Mapping[str, Any], origin: Origin | None) -> dict[str, str]:
+    """The workload and the preset of the initial model, where the user has named none. They then count as named."""
+    from server.models.origin import choose_like
+
+    workload, preset = (None if is_default(name) else options[name] for name in ("workload", "preset"))
+    chosen = choose_like(origin, workload, preset)
+    for name in chosen:
+        click.get_current_context().set_parameter_source(name, ParameterSource.DEFAULT_MAP)
+    if chosen:
+        _print_choice("a trained model", chosen, subject="--initial")
+    return chosen
 
 
 def choose_workload_of_preset(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -27,6 +27,7 @@ from neurofed.cli.tui import panels
 from neurofed.cli.tui.run_state import MonitoredRun
 from neurofed.errors import NeuroFedError
 from neurofed.events.summary import is_over, one_line
+from neurofed.report.stopping import describe_stop
 from neurofed.v1 import control_pb2
 
 _DIALOG_CSS: Final = """
@@ -159,6 +160,7 @@ class MonitorApp(App[None]):
         """Stop the run if the user confirms."""
         with self._watched.lock:
             run_id, over = self._watched.snapshot.run_id, is_over(self._watched.snapshot.state)
+            effect = describe_stop(self._watched.snapshot)
         if over:
             self._show_toast("the run has already ended", "warning")
             return
@@ -167,7 +169,7 @@ class MonitorApp(App[None]):
             if yes:
                 self._call_aggregator("stopping", lambda: self._control.stop(run_id))
 
-        self.push_screen(ConfirmDialog(f"Stop {run_id}? Its model is kept."), on_answer)
+        self.push_screen(ConfirmDialog(f"Stop {run_id}? {effect}"), on_answer)
 
     def action_drain(self) -> None:
         """Ask the selected worker to finish its task and leave, if the user confirms."""

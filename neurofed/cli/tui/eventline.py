@@ -109,6 +109,6 @@ _EVENT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     "baseline_evaluated": lambda e: _append_reason(f"baseline {e.name}, round {e.round}", _format_scores(e.metrics)),
     "run_upgraded": describe_upgrade,
     "examples_changed": lambda e: describe_changed_examples(e.first_round),
-    "run_resumed": lambda e: "resumed",
+    "run_resumed": lambda e: f"resumed with --min-workers {e.min_workers}" if e.min_workers else "resumed",
     "run_finished": lambda e: _append_reason(run_state_name(e.state), e.reason),
 }

@@ -13,7 +13,14 @@ from rich.text import Text
 from neurofed import metrics, units
 from neurofed.cli.live.run_tables import STATE_STYLES, render_worker_state
 from neurofed.cli.tui.run_state import MonitoredRun
-from neurofed.events.summary import describe_run_condition, find_worker_states, is_over, one_line, samples_per_s
+from neurofed.events.summary import (
+    TRAINING_STATES,
+    describe_run_condition,
+    find_worker_states,
+    is_over,
+    one_line,
+    samples_per_s,
+)
 from neurofed.options.standing import format_planned_rounds, format_wait_condition
 from neurofed.report.data import headline, worker_data
 from neurofed.report.lines import format_standing_run
@@ -82,8 +89,9 @@ def render_cost(watched: MonitoredRun, now_unix_s: float) -> Text:
         now_unix_s: the current time, to compute the duration of a running run.
     """
     snapshot, cost = watched.snapshot, watched.cost()
-    until_s = snapshot.updated_unix_s if watched.ended or watched.lost else max(now_unix_s, snapshot.updated_unix_s)
-    elapsed_s = max(0.0, until_s - snapshot.started_unix_s) if snapshot.started_unix_s else None
+    is_training = snapshot.state in TRAINING_STATES and not (watched.ended or watched.lost)
+    since_event_s = max(0.0, now_unix_s - snapshot.updated_unix_s) if is_training else 0.0
+    elapsed_s = snapshot.training_s + since_event_s if snapshot.started_unix_s else None
     text = _make_clipped_text("took " if is_over(snapshot.state) else "so far ")
     text.append(units.duration(elapsed_s and float(round(elapsed_s))))
     for value, name, kind in (

@@ -1,6 +1,7 @@
 // How a page acts on the user's word: once for each press, after a question if it is final, and with its error shown.
 
 import { h, marked } from "./dom.js";
+import { get } from "./requests.js";
 import { toast } from "./shell.js";
 
 const DOUBLE_TAP_MS = 400, DOUBLE_TAP_PIXELS = 24;
@@ -59,17 +60,26 @@ export function onSubmit(form, work) {
 
 /** Show a dialog. Returns the value of the button that has closed it. */
 function showDialog(title, content, buttons) {
-  const dialog = h("dialog", { id: "ask", "aria-labelledby": "ask-title" }, h("form", { method: "dialog" }, h("h2", { id: "ask-title" }, title), ...content, h("menu", {}, ...buttons)));
+  const dialog = h("dialog", { id: "ask", "aria-labelledby": "ask-title", "aria-describedby": "ask-words" },
+    h("form", { method: "dialog" }, h("h2", { id: "ask-title" }, title), h("div", { id: "ask-words" }, ...content), h("menu", {}, ...buttons)));
   document.getElementById("ask")?.remove();
   document.body.append(dialog);
   dialog.showModal();
   return new Promise((resolve) => dialog.addEventListener("close", () => resolve(dialog.returnValue), { once: true }));
 }
 
-/** Ask a question, and after a yes do the work. The caller binds `work` to the object that `title` names. */
-export const confirmThen = attempt(async (title, words, verb, work) => {
-  const buttons = [h("button", { value: "no" }, "Cancel"), h("button", { id: "ask-yes", value: "yes", class: "danger" }, verb)];
-  if (await showDialog(title, [h("p", {}, words)], buttons) === "yes") await work();
+/**
+ * Show what the server says an action will do, and after a yes do `work(choice)`. If it has no question, the work follows at once.
+ *
+ * The caller binds `work` to the object that `effectPath` names.
+ */
+export const confirmThen = attempt(async (effectPath, work) => {
+  const { title, paragraphs, choices } = await get(effectPath);
+  if (!paragraphs.length) return work({});
+  const drawChoice = ({ label }, i) => h("button", { value: i, ...(i === choices.length - 1 && { id: "ask-yes", class: "danger" }) }, label);
+  const buttons = [h("button", { value: "no" }, "Cancel"), ...choices.map(drawChoice)];
+  const choice = choices[await showDialog(title, paragraphs.map((words) => h("p", {}, ...marked(words))), buttons)];
+  if (choice) await work(choice);
 });
 
 /** Show a result that stays until the user has read it. */

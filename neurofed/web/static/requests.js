@@ -24,6 +24,7 @@ export class Unanswered extends Error {}
 /** Returns the result of `read(response)`. The time limit includes the body. */
 async function request(path, options, limitMs, read = (response) => response.json()) {
   const aborter = new AbortController(), timer = setTimeout(() => aborter.abort(), limitMs);
+  options.signal?.addEventListener("abort", () => aborter.abort());
   try {
     const response = await fetch(path, { ...options, cache: "no-store", signal: aborter.signal });
     if (response.ok) return await read(response);
@@ -41,8 +42,8 @@ export const get = (path, limitMs = USUAL_MS) => request(path, {}, limitMs);
 
 export const getFile = (path) => request(path, {}, LONG_MS, (response) => response.blob());
 
-/** A request with a body that changes nothing. */
-export const post = (path, body, limitMs = USUAL_MS) => request(path, { method: "POST", body, headers: { "X-NeuroFed": "1" } }, limitMs);
+/** A request with a body that changes nothing. `signal` can withdraw it. */
+export const post = (path, body, limitMs = USUAL_MS, signal = null) => request(path, { method: "POST", body, signal, headers: { "X-NeuroFed": "1" } }, limitMs);
 
 /** A request that changes something, and does so once. While it is on its way, an equal one only shares its answer. */
 export function change(path, body = "", limitMs = USUAL_MS) {

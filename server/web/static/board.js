@@ -17,13 +17,13 @@ export function listCells({ board, invitation, ageS }) {
 /** What a member does, or did last. `done` is the finished fraction of its task, if it has one. */
 export function describeActivity(member, state) {
   const { board, invitation, inRun, state: now } = member, { worker, part, billed } = inRun ?? {};
-  if (invitation) return { words: `expires in ${timeLeft(invitation)}` };
+  if (invitation) return { words: `${invitation.is_upgrade ? "upgrades installed boards, " : ""}expires in ${timeLeft(invitation)}` };
   if (inRun && state.training && !GONE.has(now)) {
     if (worker.transfer) return { words: worker.transfer.text, done: worker.transfer.done };
     if (worker.features) return { words: worker.features.text, done: worker.features.done };
     if (part?.steps) return { words: `step ${part.step} of ${part.steps}`, done: part.step / part.steps };
   }
-  if (!board) return { words: `was in run ${state.id}` };
+  if (!board) return { words: member.hasCertificate ? "can join with its certificate" : `was in run ${state.id}` };
   const [, answer, , when] = answerFigures(member)[0] ?? [];
   if (when) return { words: `answered “${answer}” ${when}` };
   if (billed) return { words: `trained in round ${billed.round}` };
@@ -44,10 +44,10 @@ export function groupFigures(member, state) {
 const isKnown = ([, value]) => Boolean(value) && value !== MISSING;
 
 /** What an operator can do with a member, the most final last. `actions` has a function for each label that is possible here. */
-export function listActions({ board, invitation, state: now }, actions) {
+export function listActions({ board, invitation, hasCertificate, state: now }, actions) {
   const isOpen = invitation?.used < invitation?.uses, isRevoked = now === "removed";
   const labels = invitation ? [isOpen ? "Withdraw" : invitation.uses === 1 && "Remove"]
-    : board ? [board.connected ? now !== "leaving" && "Drain" : "Forget", !isRevoked && "Remove"] : [];
+    : board ? [board.connected ? now !== "leaving" && "Drain" : "Forget", !isRevoked && "Remove"] : [hasCertificate && "Remove"];
   return labels.filter((label) => label && actions?.[label.toLowerCase()]);
 }
 
@@ -55,7 +55,7 @@ const timeLeft = (invitation) => duration(Math.max(0, invitation.expires_unix_s 
 
 function describeInvitation(invitation) {
   const { uses, used, address, data_name: data } = invitation;
-  return [["used", `${used} of ${uses}`], ["expires in", timeLeft(invitation)], ["address", address], ["data", data]];
+  return [["used", !invitation.is_upgrade && `${used} of ${uses}`], ["expires in", timeLeft(invitation)], ["address", address], ["data", data]];
 }
 
 /** Whether something is wrong with a board now. One that has other data than the run is well. */
@@ -78,7 +78,7 @@ function findReason({ board, inRun, state: now }, state) {
   const lack = fault && `the data folder '${fault.data}' ${fault.problem}${fault.extent ? ` (${fault.extent})` : ""}`;
   if (now === "no-data") return fault?.data === state.run.data?.name && lack ? lack : `does not have the data set ${state.run.data?.name ?? ""}`;
   if (now === "quarantined") return board?.quarantined || inRun?.worker.quarantined;
-  if (now === "former") return inRun.worker.lacks_data ? `did not have the data set ${state.run.data?.name ?? ""}` : "";
+  if (now === "former") return inRun?.worker.lacks_data ? `did not have the data set ${state.run.data?.name ?? ""}` : "";
   if (now === "lost" && board.last_error && board.last_error_age_s < board.heartbeat_age_s) return board.last_error;
   if (now === "lost") return (inRun?.part?.state === "lost" && inRun.part.reason) || "the connection broke";
   if (board?.connected && board.serving_problem) return `cannot predict: ${board.serving_problem}`;

@@ -1,4 +1,4 @@
-// The table of boards: each worker on the aggregator's list, and each open invitation. Former workers of the shown run come on request.
+// The table of boards: each worker on the aggregator's list, and each open invitation. Former workers come on request.
 
 import { isTroubled } from "./board.js";
 import { BoardRow } from "./row.js";
@@ -21,7 +21,7 @@ export function drawBoards(all, state, actions) {
   show(at("boards-none"), !members.length);
   at("add").classList.toggle("primary", !listed.length);
   show(at("boards-former"), former > 0);
-  text(at("boards-former"), `${showsFormer ? "Hide" : "Show"} ${former} former ${former === 1 ? "worker" : "workers"} of this run`);
+  text(at("boards-former"), `${showsFormer ? "Hide" : "Show"} ${former} former ${former === 1 ? "worker" : "workers"}`);
   at("boards-former").onclick = () => {
     showsFormer = !showsFormer;
     drawBoards(all, state, actions);

@@ -1,6 +1,6 @@
 // Charts over rounds, drawn by uPlot in the page's colours.
 
-import { h } from "./shared/dom.js";
+import { h, s } from "./shared/dom.js";
 
 /** The corners of a hollow point. A ring would mean "modelled". */
 const DIAMOND = [[0, -5], [5, 0], [0, 5], [-5, 0]];
@@ -8,6 +8,9 @@ const LETTER_PIXELS = 7.5, HALF_LABEL_PIXELS = 30;
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 const faded = (value, alpha) => value + Math.round(alpha * 255).toString(16).padStart(2, "0");
 const charts = new Set();
+
+/** A piece of a series' line, which tells it from others of its colour. */
+export const drawSwatch = (dash) => s("svg", { class: "swatch", viewBox: "0 0 40 4", "aria-hidden": "true" }, s("path", { d: "M0 2H40", "stroke-dasharray": dash.join(" ") }));
 
 /** Draw all charts again in the current colours. */
 export function repaint() {
@@ -64,7 +67,7 @@ export class Chart {
     // All values in the legend are of one round: the newest that has the first series, which is the main one.
     this.newest = values.map((own) => own.findLastIndex((value) => value !== null && value !== undefined)).find((at) => at >= 0) ?? -1;
     const { title, figures } = this.read(null);
-    this.words.textContent = this.newest < 0 ? `${this.about}: no data yet` : `${this.about}, ${title}: ${this.series.map((one, i) => `${one.label} ${figures[i]}`).join(", ")}`;
+    this.words.textContent = this.newest < 0 ? `${this.about}: no data yet` : `${this.rests ? "" : `${this.about}, `}${title}: ${this.series.map((one, i) => `${one.label} ${figures[i]}`).join(", ")}`;
     this.follow(null);
   }
 
@@ -132,7 +135,7 @@ export class Chart {
   follow(pointer) {
     if (!this.raw) return;
     const { title, figures } = this.read(pointer ?? null);
-    this.legend.replaceChildren(h("li", { class: "of" }, title), ...this.series.map((one, i) => h("li", { class: one.colour }, h("span", {}, one.label), h("b", {}, figures[i]))));
+    this.legend.replaceChildren(h("li", { class: "of" }, title), ...this.series.map((one, i) => h("li", { class: one.colour }, this.rests ? drawSwatch(one.dash) : null, h("span", {}, one.label), h("b", {}, figures[i]))));
   }
 }
 

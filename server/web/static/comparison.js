@@ -1,7 +1,7 @@
 // A comparison of runs: their scores against their costs, their curves, and a column of figures for each.
 
 import { ofRun } from "./api.js";
-import { Chart } from "./charts.js";
+import { Chart, drawSwatch } from "./charts.js";
 import { listScoredRounds } from "./curves.js";
 import { ENERGY_PARTS, splitEnergy } from "./energy.js";
 import { listDifferences } from "./settings.js";
@@ -11,9 +11,10 @@ import { get } from "./shared/requests.js";
 import { rangeOf, summed } from "./state.js";
 
 const COLOURS = 8;
-/** The runs of a group have its colour, and these lines in turn. */
-const DASHES = [undefined, [6, 4], [2, 3], [10, 3, 2, 3]];
 let charts = [];
+
+/** The runs of a colour have these lines in turn: solid, dashed, dotted, and then a dash with ever more dots. */
+const chooseDash = (turn) => [[], [6, 4], [2, 3]][turn] ?? [8, 3, ...Array(turn - 2).fill([2, 3]).flat()];
 
 const ROWS = [
   ["state", (r) => r.run.state], ["workload", (r) => `${r.run.workload}, ${r.run.preset}`], ["workers", (r) => r.run.workers_wanted],
@@ -48,8 +49,8 @@ export async function compare(ids) {
   const study = await get(`api/comparison?${new URLSearchParams(ids.map((id) => ["run", id]))}`), ordered = study.groups.flat();
   const [differences, ...runs] = await Promise.all([listDifferences(ordered), ...ordered.map(loadRun)]);
   for (const run of runs) {
-    const group = study.groups.findIndex((members) => members.includes(run.id));
-    run.series = { label: run.id, colour: `c${group % COLOURS}`, dash: DASHES[study.groups[group].indexOf(run.id) % DASHES.length] };
+    const colour = `c${study.groups.findIndex((members) => members.includes(run.id)) % COLOURS}`;
+    run.series = { label: run.id, colour, dash: chooseDash(runs.filter(({ series }) => series?.colour === colour).length) };
   }
   show(at("comparison"), true);
   text(at("comparison-title"), ordered.length === 2 ? ordered.join(" and ") : `${ordered.length} runs compared`);
@@ -86,7 +87,7 @@ function drawCurves(runs, headlines) {
 function drawChart(title, runs, pick, options) {
   const box = h("div", { class: "chart" }), numbers = [...new Set(runs.flatMap(({ rounds }) => rounds.map((round) => round.round)))].sort((a, b) => a - b);
   at("compare-curves").append(h("div", {}, h("h4", {}, `${title} by round`), box));
-  const chart = new Chart(box, { ...options, series: runs.map((run) => run.series), empty: "These runs have no such score.", rests: "kept model" });
+  const chart = new Chart(box, { ...options, series: runs.map((run) => run.series), empty: "These runs have no such score.", rests: `${options.about} of the kept model` });
   const values = runs.map(({ rounds }) => {
     const byNumber = new Map(rounds.map((round) => [round.round, pick(round)]));
     return numbers.map((n) => byNumber.get(n) ?? null);
@@ -107,7 +108,7 @@ function listScoreRows(name) {
 const drawRow = (label, values, kind) => h("tr", { class: kind }, h("th", { scope: "row" }, label), ...values.map((value) => h("td", {}, value)));
 
 function drawColumns(runs, headlines, differences) {
-  at("compare-head").replaceChildren(h("td"), ...runs.map(({ id, series }) => h("th", { scope: "col", class: `${series.colour} key` }, id)));
+  at("compare-head").replaceChildren(h("td"), ...runs.map(({ id, series }) => h("th", { scope: "col", class: series.colour }, drawSwatch(series.dash), id)));
   const rows = [...ROWS, ...headlines.flatMap(listScoreRows), ...COST_ROWS, ...(runs.some(({ run }) => run.data) ? OWN_ROWS : [])];
   at("compare-rows").replaceChildren(...differences.map(([name, values]) => drawRow(name, values, "setting")), ...rows.flatMap(([label, shown]) => {
     const values = runs.map((run) => String(shown(run)));

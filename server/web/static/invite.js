@@ -28,13 +28,18 @@ function describeProgress(boards, invitations) {
 
 at("add").onclick = () => {
   clearAnswer();
+  at("invite-form").reset();
+  at("invite-more").open = false;
+  drawNameLabel();
   at("invite-name").value = freeName();
   at("invite-data").value = dataName;
   at("invite").showModal();
   at("invite-name").select();
 };
 
-at("invite-uses").oninput = ({ target }) => text(at("invite-name-label"), target.value > 1 ? "Name of the invitation" : "Name");
+const drawNameLabel = () => text(at("invite-name-label"), at("invite-uses").value > 1 ? "Name of the invitation" : "Name");
+
+at("invite-uses").oninput = drawNameLabel;
 at("invite-more").addEventListener("invalid", () => { at("invite-more").open = true; }, true);
 
 at("invite-close").onclick = () => at("invite").close();

@@ -53,7 +53,7 @@ const WORDS = {
   baseline_evaluated: (e) => `baseline ${e.name}: round ${e.round} evaluated`,
   run_upgraded: (e) => `from round ${e.first_round} on, the run follows the rules of NeuroFed ${e.to_version}, and not of ${e.from_version}`,
   examples_changed: (e) => `from round ${e.first_round} on, the local examples differ from those before the upgrade`,
-  run_resumed: () => "resumed",
+  run_resumed: (e) => (e.min_workers ? `resumed with --min-workers ${e.min_workers}` : "resumed"),
   run_finished: (e) => `run ${String(e.state ?? "").replace("RUN_STATE_", "").toLowerCase()}${because(e)}`,
 };
 const TONE = {

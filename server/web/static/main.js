@@ -15,7 +15,7 @@ import { drawRuns } from "./history.js";
 import { offerInvitation } from "./invite.js";
 import { drawLog, redrawLog } from "./log.js";
 import { drawModels } from "./models.js";
-import { conditionOf, describeData, entryOf, inUse, isEndless, until, waitsFor } from "./own.js";
+import { conditionOf, describeData, entryOf, inUse, isEndless, lacksWorkers, until, waitsFor } from "./own.js";
 import { get, SHORT_MS } from "./shared/requests.js";
 import { drawConnection, isOperator, keepCurrent, refresh } from "./shared/session.js";
 import { offerThemes, toast } from "./shared/shell.js";
@@ -35,9 +35,9 @@ let state = null, stream = null, runs = [], waiting = false, mayRemove = false, 
 
 function draw() {
   waiting = false;
-  const members = fleet.join(state), hasContinualRun = runs.some((run) => run.standing);
+  const members = fleet.join(state);
   drawHealth(members, state, fleet.alerts);
-  drawBoards(members, state, isOperator() ? listWorkerActions({ mayRemove, hasContinualRun }) : null);
+  drawBoards(members, state, isOperator() ? listWorkerActions(mayRemove) : null);
   offerStart(fleet.boards, () => {
     choose("");
     goTo("main"); // the button that has opened the dialog may be gone
@@ -85,7 +85,7 @@ function drawHeading(run, rounds) {
     run.parameters ? `${amount(run.parameters)} parameters in ${bytes(run.model_bytes)}` : "", `seed ${run.seed}`].filter(Boolean).join(" · "));
   text(at("run-data"), describeData(run));
   const mayUseModel = isOperator() && (run.best?.round === 0 || !run.rounds_planned || rounds.some((round) => round.checkpointed));
-  drawControls(run, mayUseModel, choose);
+  drawControls(run, mayUseModel, lacksWorkers(state), choose);
   offerUpload(mayUseModel ? run.run_id : null, run.workload);
   show(at("run-reason"), Boolean(entry.reason));
   redraw(at("run-reason"), entry, () => [run.state === "failed" && h("strong", {}, "Failed: "), ...marked(entry.reason)]);
@@ -126,10 +126,10 @@ function describeRound(done, planned, isOpenEnded) {
 }
 
 function times(run, done, planned, steps) {
-  const spent = Math.max(0, run.updated_unix_s - run.started_unix_s), walls = done.slice(-5).map((round) => round.wall_s);
+  const spent = run.training_s, walls = done.slice(-5).map((round) => round.wall_s);
   const mean = walls.length ? walls.reduce((a, b) => a + b, 0) / walls.length : null;
   const left = mean !== null && !state.over && !run.standing && !until(run) ? Math.max(0, planned - run.figures.rounds - steps) * mean : null;
-  return [state.over ? `took ${duration(spent)}` : `${duration(spent)} so far`, mean === null ? "" : `${duration(mean)} per round`, left ? `about ${duration(left)} left` : ""].filter(Boolean).join(" · ");
+  return [spent ? (state.over ? `took ${duration(spent)}` : `${duration(spent)} so far`) : "", mean === null ? "" : `${duration(mean)} per round`, left ? `about ${duration(left)} left` : ""].filter(Boolean).join(" · ");
 }
 
 /** Several crops side by side need a wider column than a photo. */
@@ -166,6 +166,7 @@ function watch(entry) {
 
 /** Stop showing a run that has been deleted. */
 function dropRun() {
+  toast(`Run ${state.id} has been deleted.`);
   stream.end();
   state = null;
   document.title = "NeuroFed";
@@ -183,6 +184,7 @@ async function load() {
   runs = found.runs;
   mayRemove = listed.removable;
   fleet.invitations = invitations;
+  fleet.unlisted = listed.unlisted;
   fleet.alerts = attention;
   if (state?.link !== "live") fleet.hear(boards); // else the stream brings them, and this answer may be older
   soon();

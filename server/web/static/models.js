@@ -24,8 +24,8 @@ export function drawModels(models, boards) {
 function line(model) {
   const { data, run, round, pinned, missing, followed } = model, subject = data || "workers without local data";
   const button = (label, onclick, role = "pin") => h("button", { type: "button", class: "small", "data-key": `${data} ${role}`, "aria-label": `${label} the model for ${subject}`, onclick: attempt(onclick) }, label);
-  const pin = () => perform(ofRun(run, `use?round=${round}`), `${nameOf(model)} is pinned.`);
-  const unpin = () => perform(`api/models/unpin?data=${encodeURIComponent(data)}`, `The workers follow run ${followed.run}.`);
+  const pin = () => perform(ofRun(run, `use?round=${round}`));
+  const unpin = () => perform(`api/models/unpin?data=${encodeURIComponent(data)}`);
   const remark = missing ? h("span", { class: "warn" }, "Its run’s folder is missing, so it reaches no further workers.")
     : h("span", { class: "soft" }, pinned ? `without the pin: ${nameOf(followed)}` : "the current model of this run");
   return h("li", {}, h("span", {}, `Deployed model for ${subject}: `, h("strong", {}, nameOf(model))), pinned ? h("span", { class: "pill paused" }, "pinned") : null, remark,
@@ -60,7 +60,6 @@ at("choose-close").onclick = () => at("choose").close();
 onSubmit(at("choose-form"), async () => {
   const run = at("choose-run").value, round = at("choose-round").value;
   if (!at("choose-round").length) return;
-  if (round === FOLLOW) await perform(ofRun(run, "use"), `The workers follow run ${run}.`);
-  else await perform(ofRun(run, `use?round=${round}`), `${nameOf({ run, round })} is pinned.`);
+  await perform(ofRun(run, round === FOLLOW ? "use" : `use?round=${round}`));
   at("choose").close();
 });

@@ -70,11 +70,20 @@ export function waitsFor({ run, events }, boards, runs) {
   return `Waits for ${count(needed)} new examples.${have}${due}`;
 }
 
+/** The event with the workers that a run has so far, while it waits for more. */
+function findAwaited(events) {
+  const newest = events.findLast((event) => ["workers_awaited", "run_resumed", "run_started"].includes(event.kind));
+  return newest?.kind === "workers_awaited" ? newest : null;
+}
+
+/** Whether the shown run waits for more workers, and could train with those that it has. */
+export const lacksWorkers = ({ run, events }) => run.state === "waiting" && Boolean(findAwaited(events)?.joined);
+
 function describeQueue(run, events, runs) {
   const training = runs.find((other) => other.run_id !== run.run_id && ["running", "pausing"].includes(other.state));
   if (training) return `Waits in the queue until ${training.run_id} pauses or ends.`;
-  const newest = events.findLast((event) => ["workers_awaited", "run_resumed", "run_started"].includes(event.kind));
-  if (newest?.kind !== "workers_awaited") return "Waits in the queue.";
+  const newest = findAwaited(events);
+  if (!newest) return "Waits in the queue.";
   const joined = newest.joined ?? [], have = joined.length ? `So far it has ${joined.slice(0, MAX_NAMES).join(", ")}${joined.length > MAX_NAMES ? ` and ${joined.length - MAX_NAMES} more` : ""}.` : "So far it has none.";
   return joined.length < newest.wanted ? `Waits for ${newest.wanted} ${newest.wanted === 1 ? "worker" : "workers"}${run.data ? ` with the data ${run.data.name}` : ""}. ${have}` : "";
 }

@@ -9,14 +9,16 @@ import { at, h, marked, redraw, show, text } from "./shared/dom.js";
 let shown = "";
 
 /** The panel of a run that has a model. Its form offers the names of the workers' data, and other runs to compare with. */
-export function drawSites({ run_id: id }, hasModel, runs, boards) {
+export function drawSites({ run_id: id, data }, hasModel, runs, boards) {
   const names = [...new Set(boards.flatMap((board) => Object.keys(board.data)))].sort();
   show(at("sites-panel"), isOperator() && hasModel && names.length > 0);
-  if (id !== shown) at("sites").replaceChildren();
-  shown = id;
   const others = runs.map((run) => run.run_id).filter((name) => name !== id);
   drawChoices(at("sites-data"), names.map((name) => [name, name]));
   drawChoices(at("sites-other"), [["", "no other run"], ...others.map((name) => [name, name])]);
+  if (id === shown) return;
+  shown = id;
+  for (const part of ["sites", "sites-error"]) at(part).replaceChildren();
+  if (names.includes(data?.name)) at("sites-data").value = data.name;
 }
 
 function drawChoices(select, choices) {
@@ -24,13 +26,18 @@ function drawChoices(select, choices) {
   redraw(select, choices, () => choices.map(([value, label]) => h("option", { value, selected: value === chosen }, label)));
 }
 
-function drawTable({ titles, rows, warnings, notes }) {
-  const cell = (row) => (words, i) => (i ? h("td", { colspan: i === row.length - 1 ? titles.length - i : null }, words) : h("th", { scope: "row" }, words));
+/** A row that ends early has only the cause of its missing score. The run may have a newer model by now, so the table names its own. */
+function drawTable({ data, models, titles, rows, warnings, notes }) {
+  const drawCell = (words, i, row) => {
+    if (!i) return h("th", { scope: "row" }, words);
+    const isCause = i === row.length - 1 && row.length < titles.length;
+    return h("td", isCause ? { colspan: titles.length - i } : { "data-label": titles[i] }, words);
+  };
   at("sites").replaceChildren(
-    h("div", { class: "scroll", tabindex: 0 }, h("table", { class: "by-class" },
+    h("table", { class: "means" }, h("caption", {}, `${models.join(" and ")} on the data ${data}`),
       h("thead", {}, h("tr", {}, ...titles.map((title) => h("th", { scope: "col" }, title)))),
-      h("tbody", {}, ...rows.map((row) => h("tr", {}, ...row.map(cell(row))))))),
-    ...warnings.map((warning) => h("p", { class: "warn" }, ...marked(warning.text))),
+      h("tbody", {}, ...rows.map((row) => h("tr", {}, ...row.map(drawCell))))),
+    ...warnings.map((warning) => h("p", { class: "reason" }, ...marked(warning.text))),
     ...notes.map((note) => h("p", { class: "soft hint" }, ...marked(note))));
 }
 

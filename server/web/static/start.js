@@ -5,7 +5,7 @@ import { fillMore, offerSettings, readMore, readSeeds, resetMore, select } from 
 import { attempt, onSubmit } from "./shared/actions.js";
 import { at, h, redraw, show, text } from "./shared/dom.js";
 import { bytes, duration, joules } from "./shared/format.js";
-import { change, get, LONG_MS, post, Unanswered } from "./shared/requests.js";
+import { change, get, LONG_MS, post } from "./shared/requests.js";
 import { isOperator } from "./shared/session.js";
 import { toast } from "./shared/shell.js";
 import { drawWarning } from "./summary.js";
@@ -14,8 +14,8 @@ const WAIT_MS = 600, MAX_ROUNDS = 1_000_000;
 const FIELDS = ["workload", "preset", "workers", "data"];
 const field = (name) => at(`start-${name}`);
 const estimates = new Map();
-/** The runs that this dialog has queued, by their requests. After an error, Start sends only the others. */
-const queued = new Map();
+/** The estimate that is on its way: its `key`, and the `aborter` that withdraws it. */
+let estimating = null;
 let workloads = [], choices = [], boards = [], started = () => {}, timer = 0, previewed = "";
 /** The dialog suggests a preset and a number of workers, but never over the user's own. */
 let picked = "", statesWorkers = false, shownPreset = null;
@@ -28,7 +28,7 @@ export function offerStart(found, then) {
 
 for (const button of document.querySelectorAll(".start")) button.onclick = attempt(() => open());
 at("start-close").onclick = () => at("start").close();
-at("start").onclose = () => clearTimeout(timer);
+at("start").onclose = withdrawEstimate;
 
 /** The dialog opens with its fields filled, so that nothing overwrites the user's choices. */
 async function open(earlierId) {
@@ -44,7 +44,7 @@ async function open(earlierId) {
   text(at("start-title"), earlier ? `Run ${earlierId} again` : "New run");
   field("form").reset();
   resetMore(parts);
-  queued.clear();
+  for (const [asked, found] of estimates) if (found.error) estimates.delete(asked); // its cause may be gone
   [statesWorkers, shownPreset] = [false, null];
   at("start").showModal();
   const suggested = suggestWorkload();
@@ -184,7 +184,7 @@ function chosen() {
   return { ...readMore(), ...Object.fromEntries(FIELDS.map((name) => [name, field(name).type === "number" ? Number(field(name).value) : field(name).value])), settings };
 }
 
-const specify = (seed = readSeeds()[0]) => JSON.stringify({ ...chosen(), ...schedule(), seed });
+const specify = () => JSON.stringify({ ...chosen(), ...schedule(), seed: readSeeds()[0] });
 
 /** Show the rounds that the run will have, and what it will lack. "Start" reports a wrong specification. */
 async function preview() {
@@ -209,18 +209,24 @@ const key = () => JSON.stringify({ ...chosen(), seed: readSeeds()[0], rounds: 0 
 
 function estimateSoon() {
   drawEstimate();
-  clearTimeout(timer);
+  if (estimating?.key === key()) return;
+  withdrawEstimate();
   if (!field("data").value && !estimates.has(key()) && field("workers").checkValidity()) timer = setTimeout(estimate, WAIT_MS);
 }
 
+/** The aggregator makes one estimate at a time, so one that nobody wants must not hold up the next. */
+function withdrawEstimate() {
+  clearTimeout(timer);
+  estimating?.aborter.abort();
+  estimating = null;
+}
+
 async function estimate() {
-  const asked = key();
-  try {
-    estimates.set(asked, await post("api/estimate", asked, LONG_MS));
-  } catch (error) {
-    if (error instanceof Unanswered) return text(at("start-error"), error.message);
-    if (error.status !== 409) estimates.set(asked, { error: error.message });
-  }
+  const own = (estimating = { key: key(), aborter: new AbortController() });
+  const found = await post("api/estimate", own.key, LONG_MS, own.aborter.signal).catch((error) => ({ error: error.message }));
+  if (own !== estimating) return;
+  estimating = null;
+  estimates.set(own.key, found);
   drawEstimate();
 }
 
@@ -236,15 +242,12 @@ function drawEstimate() {
 }
 
 onSubmit(field("form"), async () => {
-  const seeds = readSeeds(), name = field("name").value;
-  const requests = seeds.map((seed) => [`api/runs?run_id=${encodeURIComponent(name && seeds.length > 1 ? `${name}-seed${seed}` : name)}`, specify(seed)]);
-  const { ignored } = await post("api/announcements", specify());
+  const query = new URLSearchParams({ run_id: field("name").value, seeds: readSeeds() }), asked = specify();
+  const { ignored } = await post("api/announcements", asked);
   if (ignored.length) throw new Error(`${ignored.join("; ")}. Remove ${ignored.length === 1 ? "it" : "them"}, or change the run.`);
-  for (const request of requests) {
-    if (!at("start").open) return; // cancelled in the meantime
-    if (!queued.has(String(request))) queued.set(String(request), (await change(...request)).run_id);
-  }
+  if (!at("start").open) return; // cancelled in the meantime
+  const { words } = await change(`api/runs?${query}`, asked);
   at("start").close();
-  toast(`${[...queued.values()].join(", ")} ${queued.size === 1 ? "is" : "are"} in the queue.`);
+  toast(words);
   started();
 });

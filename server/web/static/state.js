@@ -75,6 +75,8 @@ export class RunState {
 export class Fleet {
   boards = [];
   invitations = [];
+  /** The names of the boards that are not on the aggregator's list, but have a valid certificate. */
+  unlisted = [];
   alerts = [];
   #heardMs = 0;
 
@@ -83,17 +85,20 @@ export class Fleet {
   }
 
   /**
-   * Each board, each former worker of a run, and after them each invitation, with its one state.
+   * Each board, each former worker, and after them each invitation, with its one state.
    *
-   * A former worker is not on the aggregator's list, for example because it was forgotten. `ageS` is the age of what is known of the board.
+   * A former worker is not on the aggregator's list, for example because it was forgotten. It was in the run, or `hasCertificate`.
+   * `ageS` is the age of what is known of the board.
    */
   join(run) {
     const boards = new Map(this.boards.map((board) => [board.name, board])), parts = run?.run ? run.parts : new Map();
     const ageS = (performance.now() - this.#heardMs) / 1000;
-    const workers = [...new Set([...boards.keys(), ...parts.keys()])].sort((a, b) => a.localeCompare(b, "en", { numeric: true })).map((name) => {
+    const certified = new Set(this.unlisted);
+    for (const { name, uses } of this.invitations) if (uses === 1) certified.delete(name); // the invitation's row stands for its board
+    const workers = [...new Set([...boards.keys(), ...parts.keys(), ...certified])].sort((a, b) => a.localeCompare(b, "en", { numeric: true })).map((name) => {
       const board = boards.get(name), inRun = parts.get(name);
       const state = !board ? "former" : runKnowsMore(board, inRun?.worker.state, run) ? inRun.worker.state : board.condition;
-      return { key: name, name, board, inRun, state, ageS };
+      return { key: name, name, board, inRun, state, ageS, hasCertificate: certified.has(name) };
     });
     return [...workers, ...this.invitations.map((invitation) => ({ key: `${invitation.name} ${invitation.expires_unix_s}`, name: invitation.name, invitation, state: invitation.condition }))];
   }

@@ -82,9 +82,11 @@ function drag(down) {
   view.onlostpointercapture = () => { view.onpointermove = null; };
 }
 
-function nudge(event) {
-  if (!draft || !(event.key in ARROWS)) return;
+/** While there is a draft, it gets these keys wherever the focus is. A drag takes that from the buttons. */
+function pressKey(event) {
+  if (!draft || !(event.key in ARROWS || event.key === "Escape") || event.target.closest("select, dialog")) return;
   event.preventDefault();
+  if (event.key === "Escape") return endCropping();
   const [x, y] = ARROWS[event.key].map((sign) => sign * KEY_STEP), [left, top, width, height] = draft;
   setDraft(event.shiftKey
     ? [left, top, clamp(width + x, MIN_SIDE, 1 - left), clamp(height + y, MIN_SIDE, 1 - top)]
@@ -123,5 +125,5 @@ export function offerCamera() {
   at("crop-whole").onclick = () => save(WHOLE);
   at("crop-cancel").onclick = endCropping;
   at("view").onpointerdown = drag;
-  at("cropping").onkeydown = nudge;
+  addEventListener("keydown", pressKey, true); // before the frames' keys
 }

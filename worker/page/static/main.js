@@ -4,7 +4,7 @@ import { drawCamera, offerCamera } from "./camera.js";
 import { describeUnsaved } from "./changes.js";
 import { drawFrames, offerLabelling } from "./labelling.js";
 import { describeView, drawReview, offerReview } from "./review.js";
-import { at, h, redraw, show, text } from "./shared/dom.js";
+import { at, h, marked, redraw, show, text } from "./shared/dom.js";
 import { get, SHORT_MS } from "./shared/requests.js";
 import { isOperator, keepCurrent } from "./shared/session.js";
 import { offerThemes } from "./shared/shell.js";
@@ -21,9 +21,11 @@ function draw(board) {
   document.body.classList.toggle("viewer", !isOperator());
   document.title = `${board.waiting ? `(${board.waiting}) ` : ""}${board.name} · NeuroFed`;
   text(at("name"), board.name);
-  const refused = `The last training was refused, so the newest labels are not in the model. A corrected label starts the next one. ${board.refusal}`;
-  const problems = board.refusal ? [...board.problems, refused] : board.problems;
-  redraw(at("problems"), problems, () => problems.map((problem) => h("p", { class: "reason" }, problem)));
+  const { problems, refusal } = board;
+  redraw(at("problems"), [problems, refusal], () => [
+    ...problems.map((problem) => h("p", { class: "reason" }, ...marked(problem))),
+    refusal && h("div", { class: "reason" }, h("strong", {}, refusal.effect), h("p", { class: "hint soft" }, ...marked(refusal.reason))),
+  ]);
   text(at("data"), `data ${board.data}`);
   text(at("model"), board.model ? `Run ${board.model.run}, round ${board.model.round}` : "None yet");
   text(at("next"), describeNextStep(board));
@@ -43,11 +45,12 @@ function drawProgress({ labels, classes, refusal }) {
   text(at("progress-words"), describePending(labels, missing, classes).join(" "));
 }
 
-function describePending({ new: changed, obstacle }, missing, classes) {
+function describePending({ new: changed, held_out: heldOut, obstacle }, missing, classes) {
   const sentences = [changed ? `${changed} ${changed === 1 ? "change is" : "changes are"} not in the model yet.` : "No changes are waiting."];
   if (missing) sentences.push(`Label at least ${missing} more: for privacy, this board sends new feature statistics only after several changes. Until then, training learns them only in part.`);
   if (obstacle) sentences.push(`The last training was held back: ${obstacle}.`);
   if (changed && !missing && !obstacle && !listUnlearned(classes).length) sentences.push(`The next training takes ${changed === 1 ? "it" : "them"}.`);
+  if (heldOut) sentences.push(`${heldOut === 1 ? "1 new example is" : `${heldOut} new examples are`} held out to score the model, and not counted here.`);
   return sentences;
 }
 

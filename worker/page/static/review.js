@@ -55,9 +55,8 @@ export function offerReview() {
     askForName(`Rename the class ${old}`, "Rename", old, (name) => send("rename-class", { class: old, name }).then(() => choose(name.trim().normalize())));
   };
   at("delete-class").onclick = () => {
-    const { class: name, total } = board.view;
-    const words = `This board has ${total} ${total === 1 ? "example" : "examples"} of it. Undo brings the class back.`;
-    confirmThen(`Delete the class ${name}?`, words, "Delete", () => send("delete-class", { class: name }).then(() => choose(WAITING)));
+    const fields = { class: board.view.class };
+    confirmThen(`api/delete-class/effect?${new URLSearchParams(fields)}`, () => send("delete-class", fields).then(() => choose(WAITING)));
   };
   at("new-class-close").onclick = () => at("new-class").close();
 }

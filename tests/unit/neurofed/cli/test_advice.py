@@ -19,6 +19,7 @@ from neurofed.cli import cli
 from neurofed.cli.examples import EXAMPLES
 from neurofed.cli.serve import join
 from neurofed.errors import NeuroFedError, UnreachableError, nearest
+from neurofed.v1.control_pb2 import RunSpec
 from workloads import registry
 
 IMAGES = "--workload image-classification"
@@ -177,6 +178,20 @@ def test_the_folder_decides_only_what_is_open(line, expected):
     Path("workload.toml").write_text("workload = 'super-resolution'")
     run = started(line).spec
     assert f"{run.workload} {run.preset} {run.workers}" == expected
+
+
+@pytest.mark.slow
+def test_the_initial_model_decides_before_the_data():
+    write_files("parts", range(2))
+    stored_run(Path("runs"), "first", RunSpec(workload="image-classification", preset="tiny", workers=2, rounds=1))
+    assert call("export first --model elsewhere.safetensors").exit_code == 0
+    for line in ("run --initial first", "simulate --initial elsewhere.safetensors", f"run {IMAGES} --initial first"):
+        run = started(f"{line} --data parts").spec
+        assert (run.workload, run.preset, run.workers) == ("image-classification", "tiny", 2)
+    assert started("run --data parts --initial first --preset small").spec.preset == "small"
+    with pytest.raises(Started) as found:
+        neurofed.run(data={"own": "parts"}, initial="first", progress=False)
+    assert found.value.args[0].spec.preset == "tiny"
 
 
 @pytest.mark.slow

@@ -49,6 +49,14 @@ def test_submission_opens_the_run() -> None:
     assert (snapshot.seq, snapshot.started_unix_s, snapshot.updated_unix_s) == (1, 101.0, 101.0)
 
 
+def test_the_time_of_training_leaves_out_the_queue_pauses_and_restarts() -> None:
+    start, a_round, resumed = m.RunStarted(), m.RoundStarted(round=1), m.RunResumed()
+    paused = [start, a_round, m.RunPaused(), LOST, resumed]
+    killed = [start, a_round, resumed]
+    ended = [start, m.RunFinished(state=c.RUN_STATE_STOPPED), m.RunNoted()]
+    assert folded(m.RunSubmitted(), m.WorkersAwaited(), *paused, *killed, *ended).training_s == 2 + 1 + 1
+
+
 def test_a_second_submission_keeps_the_first_start() -> None:
     assert folded(m.RunSubmitted(run_id="r"), m.RunSubmitted(run_id="r")).started_unix_s == 101.0
 

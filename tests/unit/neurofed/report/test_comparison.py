@@ -26,6 +26,7 @@ from neurofed.options.spec import CHOICES
 from neurofed.report import render_html, report_data
 from neurofed.report.comparison import COMPARED_TOTALS, compare_runs
 from neurofed.report.comparison_html import render_comparison
+from neurofed.report.seed_tables import list_group_remarks
 from neurofed.v1 import control_pb2 as c
 from neurofed.v1 import monitor_pb2 as m
 
@@ -140,7 +141,16 @@ def test_without_accuracy_the_loss_is_the_target_and_less_is_better() -> None:
 
 
 def test_metrics_of_other_names_are_not_compared_with_each_other() -> None:
-    assert compared(a_run("one", [0.5]), a_run("two", [30.0], metric="psnr"))["headline"] == "loss"
+    data = compared(a_run("one", [0.5]), a_run("two", [30.0], metric="psnr"))
+    assert data["headline"] == "loss"
+    assert "different scores (accuracy, psnr), so they are compared by their loss" in list_group_remarks(data)[0]
+
+
+@pytest.mark.parametrize("metric", ["accuracy", "psnr"])
+def test_a_queued_run_does_not_change_the_metric(metric: str) -> None:
+    data = compared(a_run("queued", [0.5])[:1], a_run("one", [0.5], metric=metric))
+    assert data["headline"] == metric
+    assert list_group_remarks(data) == [f"The figure leaves out the runs that have no {metric}: queued (waiting)."]
 
 
 def test_a_round_without_a_bill_ends_the_sum() -> None:

@@ -14,7 +14,8 @@ from starlette.applications import Starlette
 from starlette.datastructures import Headers
 from support.web import COMPLETED, new_run
 
-from neurofed.errors import AddressInUseError, ConfigError, CredentialsError
+from neurofed.errors import AddressInUseError, ConfigError, CredentialsError, StorageError
+from neurofed.events.log import EventLog
 from neurofed.security.identity import Role
 from neurofed.security.options import Security
 from neurofed.v1 import monitor_pb2 as m
@@ -210,9 +211,9 @@ def test_below_a_path_the_cookie_is_for_that_path_and_counts_beside_others(folde
     assert {"Path=/fed/", "Secure"} <= set(right.headers["set-cookie"].split("; "))
     assert wrong.status_code == 400
     gate = AccessControl(Starlette(), TOKENS, frozenset())
-    cookie, role = gate.make_cookie(VIEWER)
-    assert gate.find_role(Headers({"cookie": f"a=b; {COOKIE}={cookie}; {COOKIE}=0123"})) == role
-    assert gate.find_role(Headers({"cookie": f"other-{COOKIE}={cookie}; {COOKIE}={cookie}0"})) is None
+    cookie = gate.logins.begin(VIEWER)
+    assert gate.identify(Headers({"cookie": f"a=b; {COOKIE}={cookie}; {COOKIE}=0123"})).role == Role.VIEWER
+    assert gate.identify(Headers({"cookie": f"other-{COOKIE}={cookie}; {COOKIE}={cookie}0"})) is None
 
 
 def test_behind_a_proxy_without_https_the_cookie_is_not_secure(folder: Path) -> None:
@@ -236,12 +237,36 @@ def test_a_run_that_has_taken_the_name_of_a_deleted_one_is_not_deleted_in_its_pl
     assert (folder / "r").exists()
 
 
-def test_a_login_outlives_a_restart_and_ends_with_its_token() -> None:
-    cookie, _ = AccessControl(Starlette(), TOKENS, frozenset()).make_cookie(OPERATOR)
-    for tokens in (TOKENS, {OPERATOR: Role.VIEWER}, {VIEWER: Role.OPERATOR}):
-        restarted = AccessControl(Starlette(), tokens, frozenset())
-        assert restarted.find_role(Headers({"cookie": f"{COOKIE}={cookie}"})) == tokens.get(OPERATOR)
-        assert restarted.make_cookie(cookie) is None
+def test_the_runs_of_several_seeds_are_all_queued_or_none(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def submit(seeds: str) -> tuple[int, list[str]]:
+        request = "POST", f"/api/runs?run_id=a&seeds={seeds}", {"headers": CONTROL, "json": {"preset": "tiny"}}
+        answer, listed = ask(folder, request, ("GET", "/api/runs", {}))
+        return answer.status_code, [run["run_id"] for run in listed.json()["runs"]]
+
+    def fill_the_disk(log: EventLog, data: bytes, **options: bool) -> None:
+        if b"a-seed1" in data:
+            raise StorageError("the disk is full")
+        append(log, data, **options)
+
+    assert submit("0,x") == (400, ["r"])
+    with monkeypatch.context() as patch:
+        append = EventLog._append
+        patch.setattr(EventLog, "_append", fill_the_disk)
+        assert submit("0,1") == (507, ["r"])
+    assert submit("0,1") == (200, ["a-seed1", "a-seed0", "r"])
+    assert submit("2,1") == (400, ["a-seed1", "a-seed0", "r"])
+
+
+def test_a_dialog_is_refused_for_the_reason_of_its_action(folder: Path) -> None:
+    paths = ("runs/r/stop", "runs/nobody/delete", "workers/nobody/drain", "workers/nobody/remove", "runs/r/explode")
+    answers = ask(folder, *(("GET", f"/api/{path}/effect", {}) for path in paths))
+    assert [answer.status_code for answer in answers] == [409, 404, 404, 400, 404]
+    assert answers[0].json()["error"] == "run 'r' has already completed"
+
+
+@pytest.mark.parametrize("pasted", [f"viewer {VIEWER}\n", f"state/1/page.token:viewer {VIEWER} # the hall"])
+def test_the_whole_line_of_a_token_logs_in(folder: Path, pasted: str) -> None:
+    assert status(folder, "POST", "/api/session", TOKENS, headers=CONTROL, content=pasted) == 200
 
 
 def test_no_address_of_the_page_begins_at_the_root() -> None:

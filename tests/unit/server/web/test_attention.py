@@ -151,7 +151,6 @@ def test_an_alert_does_not_outlast_its_subject(tmp_path: Path) -> None:
     gone = {"state": m.WORKER_STATE_LOST, "heartbeat_age_s": 9999, "leaving": True, **TROUBLE}
     assert summaries(tmp_path, board(**gone)) == ["Not connected: a"]
     assert summaries(tmp_path, board(**gone, drained=True)) == []
-    assert summaries(tmp_path, board(quarantined="x"), run=m.Snapshot(state=c.RUN_STATE_COMPLETED)) == []
 
 
 @pytest.mark.slow

@@ -7,10 +7,13 @@ import json
 from pathlib import Path
 
 import pytest
+from support.browser import written_run
 
-from neurofed.errors import ConfigError, RunStateError
+from neurofed.errors import ConfigError
 from neurofed.options import spec
 from neurofed.v1 import control_pb2 as c
+from neurofed.v1 import monitor_pb2 as m
+from neurofed.v1.fleet_pb2 import DataOffer
 from server.flower_runtime.app import new_run
 from server.web.run_settings import describe_submission
 from server.web.submission import Estimator, find_similar_run, read_spec
@@ -37,21 +40,26 @@ def test_the_duration_of_the_newest_run_of_the_same_kind(tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-def test_an_estimate_in_another_process_gives_way_to_the_next() -> None:
-    async def scenario() -> tuple[dict[str, object], BaseException]:
+def test_each_caller_gets_its_estimate_and_a_withdrawn_one_holds_up_nobody() -> None:
+    async def scenario() -> list[int]:
         estimator = Estimator()
-        first = asyncio.create_task(estimator.estimate(read_spec(b"{}")))
+        bodies = (b"{}", b'{"preset": "tiny", "rounds": 7}', b'{"preset": "tiny", "rounds": 8}')
+        withdrawn, *others = (asyncio.create_task(estimator.estimate(read_spec(body))) for body in bodies)
         await asyncio.sleep(0.2)
-        found = await estimator.estimate(read_spec(b'{"preset": "tiny", "rounds": 7}'))
-        (replaced,) = await asyncio.gather(first, return_exceptions=True)
-        assert isinstance(replaced, BaseException)
+        withdrawn.cancel()
         with pytest.raises(ConfigError, match="nobody"):
             await estimator.estimate(read_spec(b'{"workload": "nobody"}'))
-        return found, replaced
+        return [found["rounds"] for found in await asyncio.gather(*others)]
 
-    found, replaced = asyncio.run(scenario())
-    assert found["rounds"] == 7
-    assert isinstance(replaced, RunStateError)
+    assert asyncio.run(scenario()) == [7, 8]
+
+
+def test_the_initial_model_decides_before_the_data(tmp_path: Path) -> None:
+    earlier = c.RunSpec(workload="image-classification", preset="tiny")
+    written_run(tmp_path, "first", [m.RunSubmitted(run_id="first", spec=earlier)])
+    offers = [DataOffer(name="own", kind="images", examples=9, classes=["a", "b"])] * 2
+    run = read_spec(b'{"data": "own", "initial": "first@best"}', offers, tmp_path)
+    assert (run.workload, run.preset, run.workers) == ("image-classification", "tiny", 2)
 
 
 @pytest.mark.slow

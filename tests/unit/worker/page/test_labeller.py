@@ -73,6 +73,24 @@ def test_steps_are_undone_in_turn_and_replace_no_file(tmp_path: Path) -> None:
     assert (tmp_path / "cat" / "c.jpg").read_text() == "another"
 
 
+def test_an_undo_leaves_the_later_steps_of_others_alone(tmp_path: Path) -> None:
+    labeller = make_labeller(tmp_path)
+    labeller.label(["a.jpg", "b.jpg"], "cat", person="Ada")
+    labeller.rename_class("cat", "lynx", person="Cem")
+    labeller.undo(labeller.get_last_step("Cem").number, "Cem")
+    labeller.relabel(["cat/b.jpg"], "dog", person="Ben")
+    with pytest.raises(RunStateError, match="last step of yours"):
+        labeller.undo(labeller.get_last_step("Ben").number, "Ada")
+    with pytest.raises(RunStateError, match="1 of 2 files"):
+        labeller.undo(labeller.get_last_step("Ada").number, "Ada")
+    labeller.rename_class("dog", "fox", person="Ada")
+    labeller.label(["c.jpg"], "fox", person="Ben")
+    with pytest.raises(RunStateError, match="somebody else has changed the class 'fox'"):
+        labeller.undo(labeller.get_last_step("Ada").number, "Ada")
+    assert labeller.get_last_step("Ada") is None
+    assert read_files(tmp_path).keys() == {"unlabelled/a.jpg", "fox/b.jpg", "fox/c.jpg"}
+
+
 def test_each_discard_that_is_offered_can_be_undone(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr(labels, "KEEP_MAX_FILES", 1)
     labeller = make_labeller(tmp_path)
