@@ -6,6 +6,7 @@ import contextlib
 import re
 import time
 
+import httpx
 import pytest
 import support.paced
 from PIL import Image
@@ -163,6 +164,7 @@ def test_a_run_waits_after_a_drain_and_goes_on_with_fewer_workers(page, site, pi
     assert "Run pair needs 2 workers, so it waits until enough have joined. You can continue it with 1 worker" in words
     assert "Run queued needs 2 workers, so it waits" in words
     answer(page, "Drain")
+    assert page.evaluate("document.activeElement.id") == "boards"
     assert site.process.wait() == 0
     await_heading(page, "pair paused")
     assert page.locator("#run-waits").inner_text() == "Waits until 2 of the workers can train."
@@ -298,7 +300,8 @@ def test_each_invitation_begins_afresh_is_listed_and_can_be_withdrawn(page, site
 
 def test_log_out_ends_a_copied_cookie_on_both_pages(page, look, site, pictures):
     site.submit("watched", workers=9)
-    for name, own, path in (("dashboard", page, "runs"), ("labelling", open_labelling(look, site), "board")):
+    pages = ("dashboard", page, "runs", "/watched/events"), ("labelling", open_labelling(look, site), "board", "")
+    for name, own, path, stream in pages:
         own.set_viewport_size({"width": PHONE, "height": 700})
         look_now(own)
         own.locator("#link.live").wait_for()
@@ -309,8 +312,12 @@ def test_log_out_ends_a_copied_cookie_on_both_pages(page, look, site, pictures):
         assert own.evaluate("document.documentElement.scrollWidth") <= PHONE
         assert button(own, "Log out").bounding_box()["height"] >= 44
         assert own is not page or page.locator("#pick").bounding_box()["width"] > PHONE / 2
-        button(own, "Log out").click()
-        own.get_by_label("Token").wait_for()
+        with httpx.stream(
+            "GET", f"{url}{stream}", headers=copy, verify=False, trust_env=False, timeout=PATIENCE_S
+        ) as opened:
+            button(own, "Log out").click()
+            own.get_by_label("Token").wait_for()
+            assert opened.read(), "a stream of the login has ended with it"
         assert own.request.get(url, headers=copy).status == 401
 
 

@@ -60,9 +60,9 @@ function offerDownload(link, isPossible, path, name, words) {
 export function listWorkerActions(mayRemove) {
   const ask = (action) => (name) => {
     const path = `api/workers/${encodeURIComponent(name)}/${action}`;
-    return confirmThen(`${path}/effect`, async () => {
-      await perform(path);
-      if (document.activeElement === document.body) at("boards").focus({ preventScroll: true }); // the button is gone
+    return confirmThen(`${path}/effect`, () => {
+      at("boards").focus({ preventScroll: true }); // the button will be gone, and the keyboard keeps its place
+      return perform(path);
     });
   };
   return Object.fromEntries(["drain", "forget", ...(mayRemove ? ["remove", "withdraw"] : [])].map((action) => [action, ask(action)]));

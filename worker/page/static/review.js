@@ -56,7 +56,11 @@ export function offerReview() {
   };
   at("delete-class").onclick = () => {
     const fields = { class: board.view.class };
-    confirmThen(`api/delete-class/effect?${new URLSearchParams(fields)}`, () => send("delete-class", fields).then(() => choose(WAITING)));
+    confirmThen(`api/delete-class/effect?${new URLSearchParams(fields)}`, async () => {
+      await send("delete-class", fields);
+      await choose(WAITING);
+      at("add").focus({ preventScroll: true }); // the pressed button is gone, and the keyboard keeps its place
+    });
   };
   at("new-class-close").onclick = () => at("new-class").close();
 }
