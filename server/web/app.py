@@ -373,9 +373,7 @@ class _Handlers:
         """Pause, resume, stop or delete a run."""
         runs = self._on_runs
         resume = partial(runs.resume, min_workers=_read_number(request, "min_workers", "a number of workers") or 0)
-        act: Callable[[str], str] = _choose_action(
-            request, pause=runs.pause, resume=resume, stop=runs.stop, delete=runs.delete
-        )
+        act = _choose_action(request, pause=runs.pause, resume=resume, stop=runs.stop, delete=runs.delete)
         self._require_same_run(request)
         return report_done(await asyncio.to_thread(act, request.path_params["run_id"]))
 
@@ -413,7 +411,7 @@ class _Handlers:
         return _format_invitation(await self._inviter.invite_upgrade(for_page=True))
 
 
-def _choose_action(request: Request, **actions: T) -> T:
+def _choose_action(request: Request, **actions: Callable[[str], T]) -> Callable[[str], T]:
     if request.path_params["action"] not in actions:
         raise HTTPException(404, f"unknown action; use one of {', '.join(actions)}")
     return actions[request.path_params["action"]]

@@ -167,7 +167,7 @@ def test_the_header_tells_state_time_cost_and_loss_of_the_aggregator() -> None:
     run = watched(*opened(["a"]), *a_round(1, ["a"], accuracy=0.25), *a_round(2, ["a"], accuracy=0.75))
     assert panels.render_title(run).plain.startswith("r  video-classification tiny  running")
     assert panels.render_cost(run, run.snapshot.started_unix_s + 75).plain == (
-        "so far 1 min 15 s  energy 4 J modelled  up 2.00 kB  down 4.00 kB measured"
+        "so far 1 min 13 s  energy 4 J modelled  up 2.00 kB  down 4.00 kB measured"  # it began after 2 s
     )
     assert panels.render_progress(run).plain == "round 2/3"
     assert run.rounds_done() == 2
