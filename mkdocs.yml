@@ -38,30 +38,20 @@ validation:
   anchors: warn
 nav:
   - NeuroFed: index.md
-  - Contents: contents.md
-  - Start: [install.md, first-run.md, how-it-works.md, presets.md, data.md]
-  - Guides:
-      - Run a federation: [compose.md, boards.md, monitor.md, runs.md, algorithms.md, study.md, scale.md, privacy.md]
-      - Train a model: [video.md, images.md, super-resolution.md, captions.md]
-      - Use a model: [predict.md, cameras.md]
-      - Your own chip, network or algorithm: [chip.md, meter.md, python.md, own-algorithm.md, flower.md]
-  - Reference:
-      - General: [glossary.md, errors.md, upgrade.md, reference/older-upgrades.md, reference/platforms.md, design.md]
-      - Deployment: [reference/containers.md, reference/kubernetes.md, reference/board-installer.md, reference/certificates.md, reference/serving.md, reference/security.md]
-      - Runs: [reference/late-workers.md, reference/model-selection.md, reference/site-scores.md, reference/head-refit.md, reference/cameras.md, reference/long-runs.md, reference/workload-code.md, reference/privacy-guarantees.md, metrics.md]
-      - Data: [reference/data-files.md, reference/held-out-set.md, reference/what-workers-send.md]
-      - Workloads: [reference/video-presets.md, reference/image-presets.md, reference/captioning.md, reference/upscaling.md, papers.md, reference/own-workloads.md]
-      - The chip: [cost-model.md, reference/meter-results.md, engine.md]
-      - Stored files and the protocol: [formats.md]
-      - Generated from the code:
-          - reference/cli.md
-          - reference/settings.md
-          - reference/environment.md
-          - reference/metrics.md
-          - reference/protocol.md
-          - reference/chips.md
-          - reference/python.md
+  - Start: [install.md, first-run.md, how-it-works.md, data.md]
+  - Train: [images.md, video.md, super-resolution.md, python.md, algorithms.md, study.md, scale.md]
+  - Deploy: [federation.md, compose.md, runs.md, monitor.md, predict.md, model-selection.md, cameras.md, privacy.md, security.md]
+  - The chip: [meter.md, chip.md]
+  - Look up: [data-files.md, engine.md, errors.md, upgrade.md, papers.md]
+  - Generated from the code:
+      - reference/cli.md
+      - reference/settings.md
+      - reference/environment.md
+      - reference/metrics.md
+      - reference/protocol.md
+      - reference/chips.md
+      - reference/python.md
   - Benchmarks: benchmarks.md
   - Records: records.md
   - Changelog: changelog.md
-  - Contributing: contributing.md
+  - Contribute: [contributing.md, design.md, formats.md]

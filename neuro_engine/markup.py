@@ -1,4 +1,9 @@
-"""Renders the Jinja templates that hold all HTML and SVG of the project. Every value is escaped."""
+"""Renders the Jinja templates that hold all HTML and SVG of the project. Every value is escaped.
+
+Python computes only plain data, such as the tables of `neurofed.report.parts`, and the templates turn them into markup.
+Each Jinja environment is made here, and also refuses a missing value. So a name from a user or a worker stays text.
+Only the project's own style sheet is marked as safe.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,11 @@
 
 Python's share of each layer would take longer than its kernels. The equations and the counts are those of the layers.
 The last bits differ where those would let torch compute, and where a batch norm has the statistics of each step.
+
+A fork is a `Graph` that concatenates a branch of layers with the means of that branch's input. The last weights of a
+chain must be fully connected, and the host runs what follows them, such as a sum over time. The layers run one by one
+if a module has a hook, or if the chain is so large that Python's time hardly matters. A step keeps what it has read
+from the modules until an attribute, a tensor or a hook of a module is replaced.
 """
 
 from __future__ import annotations

@@ -131,7 +131,7 @@ def _describe_own_networks(result: Result) -> str:
     return (
         "**Your own spiking network usually trains faster than in your own loop.** "
         f"Of {len(networks.rows)} [networks in the styles of tutorials and papers]"
-        f"(docs/reference/own-workloads.md#speed), the {len(fast)} that NeuroFed converts run at {_format_range(fast)} "
+        f"(docs/python.md#speed), the {len(fast)} that NeuroFed converts run at {_format_range(fast)} "
         f"times the speed of a hand-written FedAvg loop, and the others at {_format_range(slow)} times "
         f"{_describe_processor(result)}."
     )

@@ -1,4 +1,4 @@
-# An aggregator with its volume, five workers, and who may talk to whom. docs/reference/kubernetes.md has the commands.
+# An aggregator with its volume, five workers, and who may talk to whom. docs/compose.md has the commands.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: neurofed

@@ -17,7 +17,7 @@ metadata:
   namespace: neurofed
 spec:
   serviceName: worker
-  replicas: 5 # each needs a certificate; docs/reference/kubernetes.md shows how to add workers
+  replicas: 5 # each needs a certificate; docs/compose.md shows how to add workers
   podManagementPolicy: Parallel
   selector:
     matchLabels:

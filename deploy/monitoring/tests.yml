@@ -131,7 +131,7 @@ tests:
           - exp_labels: {severity: warning, role: worker, name: w}
             exp_annotations:
               summary: "A certificate has expired, or will within 30 days: worker w"
-              action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/boards.md."
+              action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/security.md."
       - eval_time: 15m
         alertname: NeuroFedCertificateExpiring
         exp_alerts: []

@@ -26,6 +26,8 @@ COPIED = {
     "benchmarks/records.md": "records.md",
     "CHANGELOG.md": "changelog.md",
     "CONTRIBUTING.md": "contributing.md",
+    "DESIGN.md": "design.md",
+    "FORMATS.md": "formats.md",
 }
 RESULTS = ("benchmarks/results", "benchmarks/records")
 _LINK = re.compile(r"(!?)\[((?:[^\[\]`]|`[^`]*`)*)\]\(([^()\s]+)\)")

@@ -288,7 +288,14 @@ def metrics() -> str:
     """The metrics of a run, and the series, recording rules and alerts for Prometheus."""
     from worker.prometheus import WorkerCollector
 
-    lines = ["# Metric names", "", "[Metrics](../metrics.md) explains the parts of these names, and how to read them."]
+    lines = [
+        "# Metric names",
+        "",
+        "[Monitor a federation](../monitor.md#read-the-data-from-a-program) explains how to read the metrics.",
+        "In a name, `ENGINE` is `fp`, `bp`, `wg`, `update`, or `backbone` for the forward pass of a frozen backbone.",
+        "`TENSOR_CLASS` is `input`, `spikes`, `current`, `membrane`, `gradient`, `weights`, `weight_gradient` or",
+        "`optimizer`. Counts and costs cover only the workers' training and the final head refit.",
+    ]
     found = [metric for module in _METRIC_MODULES for metric in _iter_run_metrics(module)]
     for provenance in _PROVENANCES:
         rows = ((names, meaning) for names, meaning, kind in found if kind == provenance)

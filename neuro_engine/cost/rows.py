@@ -1,7 +1,7 @@
 """The mean cycles of the rows of an array, for a density of bits.
 
 The tests compare them with the exact cycles for given bits, and those with rows in Verilog.
-docs/cost-model.md says what that shows.
+docs/chip.md says what that shows.
 
 A row processes one unit of work after the other: words of a bitmap in FP and WG, groups of channels in BP. A unit takes
 one cycle for each of its non-zeros. A unit without any takes `empty_word_cycles`: 1 if the row looks ahead and knows

@@ -1,4 +1,9 @@
-"""Proves a conversion: the module's call is pure, and the network has its outputs and its training step."""
+"""Proves a conversion: the module's call is pure, and the network has its outputs and its training step.
+
+A recorded call shows one input at one length, in which a constant can look like the number of time steps. So each site
+repeats the comparison at its own lengths. A site refuses its data if the networks differ there. It cannot fall back to
+the user's module, because all machines must build the same network.
+"""
 
 from __future__ import annotations
 

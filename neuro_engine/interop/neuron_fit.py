@@ -2,6 +2,9 @@
 
 Chosen currents show the threshold, the leaks, the reset and the adaptation, and the gradient of a spike shows the
 surrogate. A guess counts only if it gives the same outputs and gradients for random currents and parameters.
+
+Neurons are recognised by their behaviour and not by their code, because there are too many ways to write one equation.
+The random trials reach currents and parameters that the user's examples never have.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Sees each torch function that a module calls, and adds its products, thresholds and batch norms to a forward pass."""
+"""Sees each torch function that a module calls, and adds its products, thresholds and batch norms to a forward pass.
+
+The meter watches functions and not layers, so it sees each matrix product and each threshold, whichever code calls it.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,9 @@ Graphs change neither the weights nor the operation counts. They do not support 
 cannot show what a user's Python does in later steps. So a module class of your own gets no graph, unless it sets
 `replayable = True`. That promises the same operations in each step, and no copy from or to the CPU. If such a class has
 weights, the meter counts it instead, without graphs.
+
+The graphs outlive a round, because a round can have few steps. The host reads the loss, the counts and the check for an
+overflow at once, and the update of the weights follows that read.
 """
 
 from __future__ import annotations

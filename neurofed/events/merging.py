@@ -2,6 +2,10 @@
 
 A merged round is a `RoundView` too. Its costs are totals, so sums over a snapshot's rounds stay exact. Its scores are
 those of one of its rounds, so curves only have fewer points. The event log still has every round.
+
+Figures that need single rounds, such as the cycles of the slowest worker, are summed before the merge, in `costs`. The
+log alone decides when rounds are merged, so the aggregator, a monitor and the cached snapshot agree to the bit. Code
+that follows a run calls `advance` or `summarize_log`. Only code that needs every round calls `fold` or `fold_log`.
 """
 
 from __future__ import annotations

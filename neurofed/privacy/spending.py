@@ -1,4 +1,4 @@
-"""The record of the privacy that runs have spent on some data. `docs/formats.md` describes its file."""
+"""The record of the privacy that runs have spent on some data. `FORMATS.md` describes its file."""
 
 from __future__ import annotations
 

@@ -22,4 +22,6 @@ secrets of the same worker.
 The two sides are `worker.privacy.secagg` and `server.privacy.secagg`. `worker.privacy.secagg_app` and
 `server.privacy.secagg_session` connect them by Flower's messages. `docs/privacy.md` describes the protection and its
 limits.
+
+Flower's SecAgg+ is not used, because in Flower 1.47 its masks come from a seed of only 32 bits.
 """

@@ -14,7 +14,7 @@
     revocation   the list of revoked certificates
 
 A worker exchanges its token for a certificate in `neurofed.link.enrolment`, and renews it in `neurofed.link.renewal`.
-`docs/reference/security.md` describes the protection and its limits.
+`docs/security.md` describes the protection and its limits.
 
 Keys are on the curve P-256. Enrolment has its own port, because gRPC for Python cannot make client certificates
 optional. If the revocation list cannot be read, the last valid list applies.

@@ -1,4 +1,4 @@
-"""The names of everything in the folder of a run, `runs/RUN`. `docs/formats.md` describes each format."""
+"""The names of everything in the folder of a run, `runs/RUN`. `FORMATS.md` describes each format."""
 
 import re
 from typing import Final

@@ -1,4 +1,8 @@
-"""Writes a folder atomically: it is built under a hidden name, and takes its place when it is complete."""
+"""Writes a folder atomically: it is built under a hidden name, and takes its place when it is complete.
+
+`data split`, `init`, `provision`, `profile`, `sweep` and the export to ONNX use it. A folder that already exists and
+collects results, such as that of `predict -o`, may be any folder of the user. There, only each file is atomic.
+"""
 
 from __future__ import annotations
 

@@ -1429,7 +1429,7 @@ class ResultReceived(_message.Message):
     """examples is the weight of the update."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """metrics are the metrics that the worker reported, see `docs/metrics.md`."""
+        """metrics are the metrics that the worker reported, see `docs/monitor.md`."""
 
     @_builtins.property
     def seconds(self) -> Global___TaskSeconds:
@@ -2178,7 +2178,7 @@ class RefitCostReceived(_message.Message):
     """round made the model whose head is refitted."""
     @_builtins.property
     def metrics(self) -> _containers.ScalarMap[_builtins.str, _builtins.float]:
-        """metrics are counts and modelled costs, see `docs/metrics.md`."""
+        """metrics are counts and modelled costs, see `docs/monitor.md`."""
 
     def __init__(
         self,

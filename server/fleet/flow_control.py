@@ -7,6 +7,9 @@ it in memory until then.
 
 A chunk that takes longer than `_SLOW_S` does not count, so that slow links do not delay other workers. Such a chunk
 waits in the network. The link's `Pace` keeps it small, so the aggregator's own link bounds the sum of them.
+
+A slow link gets smaller chunks, and no longer timeout. Heartbeats share the stream with the chunks, so a large chunk
+would delay them, and the aggregator could not notice a dead worker quickly.
 """
 
 from __future__ import annotations

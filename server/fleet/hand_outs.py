@@ -1,4 +1,8 @@
-"""Sends hand-outs, the tasks that only bring a deployed model, and remembers which worker has got which model."""
+"""Sends hand-outs, the tasks that only bring a deployed model, and remembers which worker has got which model.
+
+Aggregators and relays both use this module. A relay decides nothing about models: its aggregator treats it as one
+worker that predicts, and it passes on what it gets.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Finds the workers that a run has lost on purpose. The run goes on without them, or waits, but it does not fail."""
+"""Finds the workers that a run has lost on purpose. The run goes on without them, or waits, but it does not fail.
+
+These are the workers that an operator has drained, forgotten or removed. `needed_workers` knows how many workers a
+round needs. A run with too few of them pauses, so that other runs of the queue can train.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 All that it remembers is in the run's log, so a wait survives restarts. The clock may jump, so the monotonic clock
 limits each wait too.
+
+The log has the time of day at which a run is due, and `WaitPolicy.count_down` also ends the wait when its length has
+passed. Events are ordered by their numbers, and never by their times.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The requests for scores at the sites. The queue's thread answers them between rounds, when no worker trains."""
+"""The requests for scores at the sites. The queue's thread answers them between rounds, when no worker trains.
+
+Only that thread gives out tasks, so a request cannot displace a worker's update. A request uses the evaluation task of
+a run, but only reads the worker's history of trained examples.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 Each site then numbers its classes in the order of their names. Before the first round, the aggregator compares the
 digests of these lists. Later tasks carry the common digest, so a worker that joins late checks itself.
+
+The digest is as private as the names, because a short list can be guessed from it. Even an answer to "is it this list?"
+would let the aggregator try out names. So a worker that keeps its class names private takes no part in the comparison,
+and its run must list the classes.
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate has expired, or will within 30 days: {{ printf `%s %s` $labels.role $labels.name }}"
-          action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/boards.md."
+          action: "A worker renews its own while it is connected; if it does not, see its log. For the others, run `neurofed provision renew`. See docs/security.md."
       - alert: NeuroFedWorkerRefused
         expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerRefused"})
         for: 1m
@@ -58,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Another version than the aggregator's: {{ $labels.worker }}"
-          action: "Install the aggregator's version on the board, as docs/boards.md shows."
+          action: "Install the aggregator's version on the board, as docs/upgrade.md shows."
       - alert: NeuroFedWorkerDiskFull
         expr: max without (alert) (neurofed_alert{alert="NeuroFedWorkerDiskFull"})
         for: 1m

@@ -1,4 +1,8 @@
-"""The dashboard's actions on a run: what each will do, and what it has done. Call them in a thread."""
+"""The dashboard's actions on a run: what each will do, and what it has done. Call them in a thread.
+
+A dialog of the dashboard shows the words of this module or of `worker_actions`, and adds none. The words come from the
+`WaitPolicy` that the run itself follows, so that a dialog cannot promise something else than the run does.
+"""
 
 from __future__ import annotations
 

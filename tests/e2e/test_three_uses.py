@@ -33,7 +33,7 @@ FOLDERS = (*(f"parts/worker-{number}" for number in range(1, 6)), "board")
 
 def read_commands(link):
     """The README's block of commands after a link to the manual."""
-    return (ROOT / "README.md").read_text().split(f"(docs/{link}.md)")[1].split("```")[1]
+    return (ROOT / "README.md").read_text().split(f"(docs/{link})")[1].split("```")[1]
 
 
 def write_real_videos(folder, archive_path):
@@ -92,7 +92,7 @@ def shell(videos, tmp_path_factory):
 
     run(REMOVE_ALL)
     try:
-        start, _ = read_commands("compose").strip().splitlines()
+        start, _ = read_commands("compose.md").strip().splitlines()
         run(start)
         yield run
     finally:
@@ -118,7 +118,7 @@ def start_board(name, videos):
 
 @pytest.fixture(scope="module")
 def line(shell):
-    return shell(read_commands("boards").replace("agg.example", HOST))
+    return shell(read_commands("federation.md#add-a-board").replace("agg.example", HOST))
 
 
 @pytest.fixture(scope="module")
@@ -155,7 +155,7 @@ def second_board(videos):
 @pytest.fixture
 def page(shell):
     """The aggregator's page, after the operator's login."""
-    show_page, _ = read_commands("monitor").strip().splitlines()
+    show_page, _ = read_commands("monitor.md").strip().splitlines()
     _, url, _, token = shell(show_page).split()
     with forward_published_port(int(url.rpartition(":")[2])), launch_browser() as browser:
         page = browser.new_context(ignore_https_errors=True).new_page()
@@ -222,8 +222,8 @@ def test_a_board_keeps_what_plug_ins_use(board):
 
 
 def test_all_six_train_a_round(shell, board, run_options):
-    _, submit = read_commands("compose").strip().splitlines()
-    _, monitor = read_commands("monitor").strip().splitlines()
+    _, submit = read_commands("compose.md").strip().splitlines()
+    _, monitor = read_commands("monitor.md").strip().splitlines()
     shell(f"{submit.replace('--rounds 3', '--rounds 1')} {run_options} --run-id six")
     shell(monitor)
     report = json.loads(shell("docker compose exec aggregator cat /runs/six/report.json"))

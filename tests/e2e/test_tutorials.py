@@ -28,6 +28,7 @@ from support.backbones import write_tiny_resnet
 from support.browser import Look, launch_browser
 from support.common import need
 from support.docker import copy_compose_files, need_engine
+from support.folders import CLASSES, write_video
 from support.gate_page import GatePage, is_night, look_at_gate
 from support.manual import read_section
 from support.testbed.link import Link
@@ -161,16 +162,30 @@ def test_your_own_chip(reader: Reader) -> None:
 
 
 @pytest.mark.drill
-def test_two_machines(reader: Reader, port: int) -> None:
+def test_from_folders_to_a_prediction(reader: Reader, port: int) -> None:
+    need("av", "video")
+    rng = np.random.default_rng(0)
+    for machine, label, number in itertools.product(("gate", "yard"), CLASSES, range(12)):
+        (folder := reader.folder / machine / "videos" / label).mkdir(parents=True, exist_ok=True)
+        write_video(folder / f"{number}.mp4", label, rng)
+    for machine in ("agg.example", "gate"):
+        (reader.folder / machine).mkdir(exist_ok=True)
+        write_video(reader.folder / machine / "new.mp4", CLASSES[0], rng)
+    reader.environment["NEUROFED_EVALUATE_ADDRESS"] = reader.environment["NEUROFED_USE_ADDRESS"] = f"localhost:{port}"
     here = {
         "scp -pr": "cp -pr",
-        " board-1:\n": f" {reader.folder}/board-1/\n",
-        "agg.example": "localhost",
-        "9050": str(port),
+        " gate:\n": " ../gate/\n",
+        " yard:\n": " ../yard/\n",
+        "--host agg.example": "--host localhost",
+        "agg.example:9050": f"localhost:{port}",
+        "0.0.0.0:9050": f"localhost:{port}",
+        "8080": str(free_port()),
+        "8070": str(10 * find_free_ten()),
     }
-    (reader.folder / "board-1").mkdir()
-    said = reader.follow(page("boards", "Join a machine by hand", here))
-    assert re.search(r"completed +round 3/3", said)
+    said = reader.follow(page("federation", "From folders to a prediction", here))
+    assert re.search(r"^ *gate .*%.*\n *yard .*%", said, re.MULTILINE), said
+    assert re.search(r'"model": ?{"run": ?"first"', said), said
+    assert re.search(rf"new.mp4: ({'|'.join(CLASSES)}) ", said), said
 
 
 def test_from_snntorch(reader: Reader) -> None:

@@ -3,6 +3,8 @@
 Decoded frames are too large to keep. So a consumer announces the frames that it will read, and the decoder scales them
 when it passes them. If they are not known yet, as in a timeline, the decoder holds the latest frames. Both only save
 time: a frame that was missed is decoded again.
+
+One pass serves all consumers because decoding large frames takes longer than training on them.
 """
 
 from __future__ import annotations

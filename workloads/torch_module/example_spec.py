@@ -1,4 +1,9 @@
-"""The one description of a workload's examples. Runs, sites, checks, scores and predictions all use it."""
+"""The one description of a workload's examples. Runs, sites, checks, scores and predictions all use it.
+
+It has the examples' shape, their targets and classes, and how they become the network's input. Each real example is
+read once and compared with it, because a trial on other inputs cannot vouch for a site. A refusal has a cause, which
+the aggregator may see, and evidence, which only the site's owner may see.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Calls the user's `train` for a client's round. A `step` is called by such a function too."""
+"""Calls the user's `train` for a client's round. A `step` is called by such a function too.
+
+That function owns the loop over the batches. So a counted step ends whenever the function takes the next batch.
+"""
 
 from __future__ import annotations
 

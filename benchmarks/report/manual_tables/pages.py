@@ -28,7 +28,6 @@ TABLES: Final[Mapping[str, Callable[[Benchmarks], ResultTable]]] = {
     "own-networks": own_networks.tabulate_own_networks,
     "skew": skew.tabulate_skew,
     "perceptual": super_resolution.tabulate_perceptual,
-    "denoise": super_resolution.tabulate_denoising,
     "default-run": super_resolution.tabulate_default_run,
     "paper-parts": papers.tabulate_paper_parts,
 }

@@ -25,25 +25,6 @@ def tabulate_perceptual(benchmarks: Benchmarks) -> ResultTable:
     return ResultTable(["City100 (measured)", "PSNR, dB", "LPIPS", "DISTS"], lines)
 
 
-def tabulate_denoising(benchmarks: Benchmarks) -> ResultTable:
-    """The default network with each way to treat noise."""
-    lines = {}
-    for row in benchmarks["pictures.denoise"].rows:
-        rows = benchmarks["pictures.denoise"].select(variant=row["variant"])
-        gains = [rows.average(figure, _SIGNED) for figure in ("default_db", "plain_db", "denoised_db")]
-        lines[row["variant"]] = [*gains, rows.average("detected")]
-    return ResultTable(
-        [
-            "30 images: gain over bicubic interpolation, dB (measured)",
-            "by default",
-            "with `--no-denoise`",
-            "with `--denoise`",
-            "images that are denoised by default",
-        ],
-        lines,
-    )
-
-
 def tabulate_default_run(benchmarks: Benchmarks) -> ResultTable:
     """The preset `text` against the network that it starts from."""
     rows = benchmarks["pictures.default_run"]

@@ -1,4 +1,11 @@
-"""A network of convolutions with integer weights as one call. See csrc/integer.c."""
+"""A network of convolutions with integer weights as one call. See csrc/integer.c.
+
+Frozen backbones run this way, with the same spikes and counts as in floating point. The kernel counts each image of a
+batch apart, so that each file of a prediction gets its own cost.
+
+The upscalers use Winograd's algorithm, whose sums are exact if they fit 26 bits. So their predictions round the weights
+to 10 to 12 bits, and an export to ONNX gets the same weights. Weights that do not fit are multiplied directly.
+"""
 
 from __future__ import annotations
 

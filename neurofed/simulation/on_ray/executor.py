@@ -1,6 +1,10 @@
 """Does the tasks of clients in Ray actors, behind the interface of the simulator's pool.
 
 Ray places the actors, and starts a lost one again wherever a core is free. Until then, the others do its work.
+
+A client's state files travel with its task, and the changes return with the result. So no client is bound to an actor,
+and a run can resume with or without Ray. A fault of a node, such as a missing file or package, ends the run. If it
+counted as the failure of a client, the other nodes would go on, and train another model than one machine does.
 """
 
 from __future__ import annotations

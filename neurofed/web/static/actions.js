@@ -1,4 +1,5 @@
 // How a page acts on the user's word: once for each press, after a question if it is final, and with its error shown.
+// A button is bound to the object that was drawn with it, because the page may show another one by the time of the answer.
 
 import { h, marked } from "./dom.js";
 import { get } from "./requests.js";

@@ -1,4 +1,5 @@
 // Requests to the page's server. All addresses are relative, so that a page works below a path of a reverse proxy.
+// Each request has a time limit, and each change has a key with which the server makes it only once.
 
 /** Time limits: of a look at the server's state, of other requests, and of those that run a model. */
 export const SHORT_MS = 10_000, USUAL_MS = 60_000, LONG_MS = 900_000;

@@ -2,9 +2,9 @@
 
     PYTHONPATH=tests python -m drills.manual [--commit COMMIT] [--folder FOLDER] [PAGE ...]
 
-Each page runs in an empty folder, with what `pages.toml` prepares for it. The drill has a network of its own with only
-a loopback interface, so the pages keep their ports, and reach no other machine. Runs are shortened to one round,
-splits to two workers, and demos to the preset `tiny`.
+Each page runs in an empty folder, with what `pages.toml` prepares for it. So does each section that has a plan of its
+own. The drill has a network of its own with only a loopback interface, so the pages keep their ports, and reach no other
+machine. Runs are shortened to one round, splits to two workers, and demos to the preset `tiny`.
 Needs `unshare`, `ip`, the extras of the tests, and a clone with its history.
 """
 
@@ -109,10 +109,11 @@ def _follow_commands(block: Block, plan: Plan, reader: Reader) -> tuple[str, str
     return "ran shortened" if any(shortened) else "ran as written", why
 
 
-def _find_test(path: str, block: Block, plan: Plan) -> str | None:
-    """The test that runs a block. Tests read today's page, so they cover only a block that is still there."""
+def _find_test(block: Block, plan: Plan) -> str | None:
+    """The test that runs a block. Tests read today's manual, so they cover only a block that is still there."""
     test = _find(plan.get("tested", {}), f"{' > '.join(block.headings)} ({block.language})\n{block.text}")
-    if not test or not (ROOT / path).exists() or f"\n{block.text}```" not in (ROOT / path).read_text():
+    pages = (ROOT / "README.md", *ROOT.glob("docs/*.md"))
+    if not test or not any(f"\n{block.text}```" in page.read_text() for page in pages):
         return None
     file, name = test.split("::")
     if f"def {name}(" not in (ROOT / "tests" / file).read_text():
@@ -120,9 +121,9 @@ def _find_test(path: str, block: Block, plan: Plan) -> str | None:
     return str(test)
 
 
-def _follow_block(path: str, block: Block, plan: Plan, reader: Reader) -> tuple[str, str]:
+def _follow_block(block: Block, plan: Plan, reader: Reader) -> tuple[str, str]:
     """The block's verdict, and its reason."""
-    if test := _find_test(path, block, plan):
+    if test := _find_test(block, plan):
         return "run by a test", test
     if name := _find(plan.get("save", {}), block.text):
         Path(name).parent.mkdir(parents=True, exist_ok=True)
@@ -138,7 +139,7 @@ def _follow_block(path: str, block: Block, plan: Plan, reader: Reader) -> tuple[
         return "ran shortened" if _run_step(block.text, True, plan, reader) else "ran as written", ""
     except StepError:
         step = _find(plan.get("broken", {}), block.text)
-        if step and step in (ROOT / "docs/upgrade.md").read_text():
+        if step and step in (ROOT / "CHANGELOG.md").read_text():
             return "broken with an upgrade step", step
         raise
 
@@ -161,13 +162,31 @@ def _open_page(folder: Path, plan: Plan) -> Iterator[Reader]:
         reader.check_runs()
 
 
+def _divide_page(path: str, blocks: list[Block]) -> dict[str, list[Block]]:
+    """A page's blocks by the name of their plan, which is `PAGE#HEADING` or `PAGE`."""
+    parts: dict[str, list[Block]] = {}
+    for block in blocks:
+        sections = (f"{path}#{heading}" for heading in reversed(block.headings))
+        parts.setdefault(next((name for name in sections if name in _PLANS), path), []).append(block)
+    return parts
+
+
+def _get_plan(name: str) -> Plan:
+    plan = _PLANS.get(name, {})
+    return _PLANS[plan["as"]] if "as" in plan else plan
+
+
 def _follow_page(path: str, blocks: list[Block], folder: Path) -> Iterator[Row]:
-    plan = _PLANS.get(path, {})
+    for number, (name, part) in enumerate(_divide_page(path, blocks).items()):
+        yield from _follow_part(path, part, _get_plan(name), folder / str(number))
+
+
+def _follow_part(path: str, blocks: list[Block], plan: Plan, folder: Path) -> Iterator[Row]:
     try:
         with _open_page(folder, plan) as reader:
             for block in blocks:
                 try:
-                    verdict, why = _follow_block(path, block, plan, reader)
+                    verdict, why = _follow_block(block, plan, reader)
                 except StepError as error:
                     verdict, why = "failed", str(error)
                 yield {"block": f"{path}:{block.line}", "verdict": verdict, "why": why}

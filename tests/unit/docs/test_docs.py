@@ -21,7 +21,7 @@ from neurofed.errors import NeuroFedError
 from workloads.guide import RECOMMENDATIONS
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGES = (ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").rglob("*.md")))
+PAGES = (ROOT / "README.md", *sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - {ROOT / "README.md"}))
 
 
 def _tree(kind: type[NeuroFedError]) -> Iterator[type[NeuroFedError]]:
@@ -99,9 +99,9 @@ def test_the_page_of_variables_has_all_that_the_packages_name() -> None:
             assert set(re.findall(r'"(NEUROFED_[A-Z_]*[A-Z])"', path.read_text())) <= set(re.findall(r"\w+", page))
 
 
-def test_the_page_on_presets_has_each_recommendation() -> None:
-    page = (ROOT / "docs/presets.md").read_text()
-    assert all(f"| `{row.workload}` | `{row.preset}` |" in page for row in RECOMMENDATIONS)
+def test_the_pages_of_the_workloads_have_each_recommendation_once() -> None:
+    pages = "".join((ROOT / "docs" / f"{name}.md").read_text() for name in ("images", "video", "super-resolution"))
+    assert all(pages.count(f"| `{row.workload}` | `{row.preset}` |") == 1 for row in RECOMMENDATIONS)
 
 
 def test_no_page_installs_neurofed_from_an_index() -> None:

@@ -1,4 +1,4 @@
-"""Reads event recordings of all common formats. `docs/reference/data-files.md` lists them.
+"""Reads event recordings of all common formats. `docs/data-files.md` lists them.
 
 The format is recognised by the content of a file. Only N-MNIST files have no mark, and are recognised by their ending.
 """

@@ -2,6 +2,10 @@
 
 A module has a `FORMAT`: a `TableFormat` for files with labels, or a `ListFormat` for a published data set. It is found
 by being in this package, so no list names it. Folders of classes and plain tables need no module here.
+
+A format turns its files into rows of file, label, split, group and time range. Groups, held-out sets, checks and splits
+use only these rows, so a new format cannot change how other folders are read. The groups of Roboflow's copies and of
+UCF101 follow from the names of files and not from a format, so no format changes what differential privacy covers.
 """
 
 from __future__ import annotations
