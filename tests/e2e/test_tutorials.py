@@ -167,12 +167,13 @@ def test_from_folders_to_a_prediction(reader: Reader, port: int) -> None:
     rng = np.random.default_rng(0)
     for machine, label, number in itertools.product(("gate", "yard"), CLASSES, range(12)):
         (folder := reader.folder / machine / "videos" / label).mkdir(parents=True, exist_ok=True)
-        write_video(folder / f"{number}.mp4", label, rng)
+        write_video(folder / str(number), label, rng)
     for machine in ("agg.example", "gate"):
         (reader.folder / machine).mkdir(exist_ok=True)
-        write_video(reader.folder / machine / "new.mp4", CLASSES[0], rng)
+        write_video(reader.folder / machine / "new", CLASSES[0], rng)
     reader.environment["NEUROFED_EVALUATE_ADDRESS"] = reader.environment["NEUROFED_USE_ADDRESS"] = f"localhost:{port}"
     here = {
+        "new.mp4": "new.avi",
         "scp -pr": "cp -pr",
         " gate:\n": " ../gate/\n",
         " yard:\n": " ../yard/\n",
@@ -185,7 +186,7 @@ def test_from_folders_to_a_prediction(reader: Reader, port: int) -> None:
     said = reader.follow(page("federation", "From folders to a prediction", here))
     assert re.search(r"^ *gate .*%.*\n *yard .*%", said, re.MULTILINE), said
     assert re.search(r'"model": ?{"run": ?"first"', said), said
-    assert re.search(rf"new.mp4: ({'|'.join(CLASSES)}) ", said), said
+    assert re.search(rf"new.avi: ({'|'.join(CLASSES)}) ", said), said
 
 
 def test_from_snntorch(reader: Reader) -> None:

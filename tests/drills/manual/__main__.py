@@ -3,8 +3,8 @@
     PYTHONPATH=tests python -m drills.manual [--commit COMMIT] [--folder FOLDER] [PAGE ...]
 
 Each page runs in an empty folder, with what `pages.toml` prepares for it. So does each section that has a plan of its
-own. The drill has a network of its own with only a loopback interface, so the pages keep their ports, and reach no other
-machine. Runs are shortened to one round, splits to two workers, and demos to the preset `tiny`.
+own. The drill has a network of its own with only a loopback interface, so the pages keep their ports, and reach no
+other machine. Runs are shortened to one round, splits to two workers, and demos to the preset `tiny`.
 Needs `unshare`, `ip`, the extras of the tests, and a clone with its history.
 """
 
