@@ -101,6 +101,11 @@ def test_a_run_that_needs_care_and_the_urgent_first(tmp_path: Path) -> None:
     ]
 
 
+def test_the_alert_of_a_lost_board_says_how_to_lock_it_out(tmp_path: Path) -> None:
+    (alert,) = find_alerts([board(state=m.WORKER_STATE_LOST, heartbeat_age_s=99)], None, tmp_path)
+    assert "press Remove" in alert["action"]
+
+
 def test_a_board_misses_rounds_until_its_next_update(tmp_path: Path) -> None:
     run, found = m.Snapshot(state=c.RUN_STATE_PAUSED), []
     for number, state in enumerate(("FAILED", "DONE", "LOST", "IDLE", "FAILED", "IDLE", "DONE")):
