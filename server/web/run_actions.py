@@ -87,7 +87,7 @@ class RunActions:
     def delete(self, run_id: str) -> str:
         """Delete a run that has ended."""
         self._runs.delete(run_id)
-        return f"{run_id} is deleted."
+        return f"Run {run_id} has been deleted."
 
     def _count_workers(self, run: Run) -> tuple[int, int]:
         """How many workers a run has, and how many it waits for after a resume."""

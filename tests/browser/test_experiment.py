@@ -100,7 +100,7 @@ def delete(page, name):
     page.locator("#run-name", has_text=name).wait_for()
     page.locator("#delete").click()
     page.locator("#ask-yes").click()
-    page.locator("#toast", has_text=f"{name} is deleted").wait_for()
+    page.locator("#toast", has_text=f"{name} has been deleted").wait_for()
 
 
 def test_two_learning_rates_are_compared_used_and_deleted(look, tmp_path, pictures, monkeypatch):

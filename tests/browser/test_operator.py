@@ -180,7 +180,7 @@ def test_a_double_click_on_any_button_changes_one_thing_once(look, site):
     clicks.press("Resume", until=page.locator("#ask").is_visible)
     clicks.press(f"Wait for {ABSENT} workers", f"runs/{name}/resume", until=clicks.shows(".heading h1", "waiting"))
     clicks.confirm("Stop", f"runs/{name}/stop", until=clicks.shows(".heading h1", "stopped"))
-    clicks.confirm("Delete", f"runs/{name}/delete", until=clicks.shows("#toast", "is deleted"))
+    clicks.confirm("Delete", f"runs/{name}/delete", until=clicks.shows("#toast", "has been deleted"))
 
     pinned = page.locator("#in-use .pill")
     clicks.press("Pin the model for gate", "runs/gates/use", until=pinned.is_visible)

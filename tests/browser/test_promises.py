@@ -246,7 +246,7 @@ def test_stop_and_delete_say_what_is_left(page, look, site):
 
     show_run(other, site, "first", "stopped")
     assert "Its models, its report and its log are deleted" in ask(page, "Delete")
-    assert answer(page, "Delete") == "first is deleted."
+    assert answer(page, "Delete") == "Run first has been deleted."
     assert not (site.folder / "runs/first").exists()
     look_now(other)
     other.locator("#toast", has_text="Run first has been deleted.").wait_for()
