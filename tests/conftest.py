@@ -97,9 +97,10 @@ def pytest_configure(config):
     # Printed commands have the program's whole path, unless a shell finds it
     os.environ["PATH"] += os.pathsep + os.path.dirname(sys.executable)  # noqa: PTH120
     os.environ["RAY_worker_niceness"] = "0"  # noqa: SIM112  # with Ray's 15, the other tests starve its workers
+    is_controller = not hasattr(config, "workerinput")  # with xdist, it gets all reports
     if path := config.getoption("--passed"):
-        config.pluginmanager.register(PassedTests(path))
-    if (path := config.getoption("--times")) and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(PassedTests(path, writes=is_controller))
+    if (path := config.getoption("--times")) and is_controller:
         config.pluginmanager.register(FileTimes(path))
 
 
@@ -117,10 +118,10 @@ class FileScheduler(LoadFileScheduling):
 
 
 class PassedTests:
-    """Lets a second session run the rest: tests that were skipped, deselected, or not even collected in the first."""
+    """Lets a second session run the rest: tests that were skipped, deselected, or not reached before a kill."""
 
-    def __init__(self, path):
-        self._path, self._failed = path, set()
+    def __init__(self, path, *, writes):
+        self._path, self._writes, self._passing = path, writes, set()
         self._passed = set(path.read_text().splitlines()) if path.exists() else set()
 
     def pytest_collection_modifyitems(self, config, items):
@@ -128,14 +129,11 @@ class PassedTests:
         items[:] = [item for item in items if item.nodeid not in self._passed]
 
     def pytest_runtest_logreport(self, report):
-        if report.failed:
-            self._failed.add(report.nodeid)
-        elif report.when == "call" and (report.passed or hasattr(report, "wasxfail")):
-            self._passed.add(report.nodeid)
-
-    def pytest_sessionfinish(self, session):
-        if not hasattr(session.config, "workerinput"):  # with xdist, the controller gets all reports
-            self._path.write_text("".join(f"{name}\n" for name in sorted(self._passed - self._failed)))
+        if report.when == "call" and (report.passed or hasattr(report, "wasxfail")):
+            self._passing.add(report.nodeid)
+        elif self._writes and report.when == "teardown" and report.passed and report.nodeid in self._passing:
+            with self._path.open("a") as file:
+                print(report.nodeid, file=file)
 
 
 class FileTimes:

@@ -13,17 +13,18 @@ from __future__ import annotations
 import statistics
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import torch
-from support.results import finish, make_parser, must
+from support.results import finish, must
 
 from benchmarks.pretrained.federation import write_tiny_backbone
 from benchmarks.pretrained.photos import PhotoSet
 from benchmarks.rare_classes.heads import EPSILON, VARIANTS, Heads
 from benchmarks.rare_classes.runs import RunData, split_photos, train_and_score, write_cracks
 from benchmarks.rare_classes.sets import FeatureSet, draw_long_tail, read_set, score
-from benchmarks.support.ledger import Row
+from benchmarks.support.ledger import Ledger, Row, make_parser
 
 _CASES = {
     "traffic signs": ("gtsrb32", 1),
@@ -61,7 +62,7 @@ def measure_case(
 
 
 def measure_runs(
-    case: str, data: RunData, out: Path, presets: Mapping[str, Mapping[str, str]], seed: int
+    ledger: Ledger, case: str, data: RunData, out: Path, presets: Mapping[str, Mapping[str, str]], seed: int
 ) -> Iterator[Row]:
     """Each preset with these settings. Photos get only the default and its opposite, which takes long enough."""
     variants = {name: VARIANTS[name] for name in ("no balancing", "default")}
@@ -70,8 +71,8 @@ def measure_runs(
     for preset, settings in presets.items():
         for variant, changes in variants.items():
             names = {"scored_on": "test", "model": f"run of {preset}", "set": case, "variant": variant}
-            print(f"{preset} on {case}, {variant}, seed {seed}", flush=True)
-            yield {**names, "seed": seed, **train_and_score(data, out, preset, {**settings, **changes}, seed)}
+            train = partial(train_and_score, data, out, preset, {**settings, **changes}, seed)
+            yield ledger.once({**names, "seed": seed}, train, needed=True)
 
 
 def list_default_targets(rows: Sequence[Row]) -> Iterator[Row]:
@@ -118,7 +119,7 @@ def main() -> None:
     if options.only_runs:
         cases = {}
     torch.set_num_threads(1)
-    rows: list[Row] = []
+    ledger, rows = Ledger.open(options.keep), list[Row]()
     with tempfile.TemporaryDirectory() as folder:
         work = Path(folder)
         settings: dict[str, str] = {}
@@ -133,7 +134,7 @@ def main() -> None:
                 of_runs |= {case: split_photos(PhotoSet.unpack(name, work), seed) for case, name in _RUN_PHOTOS.items()}
             presets = {"pretrained": settings, "tiny" if options.quick else "small": {}}
             for case, data in of_runs.items():
-                rows += measure_runs(case, data, work / "runs", presets, seed)
+                rows += measure_runs(ledger, case, data, work / "runs", presets, seed)
     finish("rare_classes", options, seeds, rows, list(list_targets(rows)))
 
 

@@ -1,4 +1,4 @@
-"""The README's results: one table of scores, and one sentence for each further finding.
+"""The main results: a table and a sentence on speed for the README, and further findings for the report.
 
 The suite repeats each preset of the table. Each ratio is NeuroFed's figure divided by that of its baseline.
 """
@@ -18,23 +18,30 @@ _HEAD: Final = ("task", "preset", "score (measured)", "federated", "best worker 
 _SIGN_BASELINES: Final = ("ReLU", "ReLU, half width", "ReLU, quarter width")
 
 
-def render_results(results: Mapping[str, Result]) -> str:
-    """The Markdown between the README's markers.
-
-    Raises:
-        ValueError: if a score is missing, or if the results contradict the sentence on energy.
-    """
+def render_headline(results: Mapping[str, Result]) -> str:
+    """The Markdown between the README's markers. Raises `ValueError` if a score is missing."""
     benchmarks = {name: ResultRows(result["rows"]) for name, result in results.items()}
     table = [_HEAD, ["---"] * len(_HEAD), *_list_rows(benchmarks)]
+    return "\n".join(
+        [*(f"| {' | '.join(row)} |" for row in table), "", _describe_own_networks(results["own_networks"])]
+    )
+
+
+def render_results(results: Mapping[str, Result]) -> str:
+    """The headline, and the further findings with which the report opens.
+
+    Raises:
+        ValueError: if a score is missing, or if the results contradict the README's sentence on energy.
+    """
+    benchmarks = {name: ResultRows(result["rows"]) for name, result in results.items()}
     findings = [
-        _describe_own_networks(results["own_networks"]),
         _describe_accuracy(benchmarks),
         _describe_energy(benchmarks),
         _describe_head_refit(benchmarks),
         _describe_training_speed(results["preset_step"]),
         _describe_prediction_speed(results["inference"]),
     ]
-    return "\n".join([*(f"| {' | '.join(row)} |" for row in table), "", *(f"* {finding}" for finding in findings)])
+    return "\n".join([render_headline(results), "", *(f"* {finding}" for finding in findings)])
 
 
 def _list_rows(benchmarks: Benchmarks) -> list[list[str]]:
@@ -126,13 +133,16 @@ def _describe_head_refit(benchmarks: Benchmarks) -> str:
 
 
 def _describe_own_networks(result: Result) -> str:
-    networks = ResultRows(result["rows"]).select(part="speed")
-    fast, slow = ([row["over_hand"] for row in networks.select(converted=flag).rows] for flag in (True, False))
+    rows = ResultRows(result["rows"])
+    networks = rows.select(part="speed")
+    fast, sampled = (
+        [row["over_hand"] for row in chosen.rows]
+        for chosen in (networks.select(converted=True), rows.select(part="unconverted"))
+    )
     return (
-        "**Your own spiking network usually trains faster than in your own loop.** "
-        f"Of {len(networks.rows)} [networks in the styles of tutorials and papers]"
-        f"(docs/python.md#speed), the {len(fast)} that NeuroFed converts run at {_format_range(fast)} "
-        f"times the speed of a hand-written FedAvg loop, and the others at {_format_range(slow)} times "
+        f"Of {len(networks.rows)} [networks in the styles of tutorials and papers](docs/python.md#speed), the "
+        f"{len(fast)} that NeuroFed converts train at {_format_range(fast)} times the speed of a hand-written FedAvg "
+        f"loop, and the others at {_format_range(sampled)} times in rounds of 16 or 64 steps "
         f"{_describe_processor(result)}."
     )
 

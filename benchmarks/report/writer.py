@@ -20,7 +20,7 @@ from support.results import format_value, list_commits
 from benchmarks.report import wording
 from benchmarks.report.current_rows import Result, merge_results
 from benchmarks.report.origins import NEXT_RELEASE, list_result_files, load_origins
-from benchmarks.report.readme import render_results
+from benchmarks.report.readme import render_headline, render_results
 from benchmarks.report.repeated_targets import drop_repeated_targets, list_repeats
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import CHAPTERS, TABLES
@@ -195,7 +195,7 @@ def _describe_tuning(result: Result) -> str:
 
 
 def render_main_results(found: Sequence[Result]) -> str:
-    """The results with which the README and the report open."""
+    """The results with which the report opens."""
     return render_results(merge_results(found))
 
 
@@ -327,7 +327,7 @@ def main() -> None:
     write_atomically(HERE / "records.md", render_records(found).encode(), PUBLIC)
     before, mark, rest = README.read_text().partition("<!-- measured -->\n")
     _, end, after = rest.partition("<!-- end -->")
-    write_atomically(README, f"{before}{mark}{render_main_results(found)}\n{end}{after}".encode(), PUBLIC)
+    write_atomically(README, f"{before}{mark}{render_headline(merge_results(found))}\n{end}{after}".encode(), PUBLIC)
     PAGE.parent.mkdir(exist_ok=True)
     write_atomically(PAGE, render_html(found).encode(), PUBLIC)
     print(f"{HERE / 'report.md'}\n{PAGE}")
