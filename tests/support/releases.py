@@ -23,7 +23,7 @@ COMMITS = {
 }
 
 
-def unpack_release(version, folder, *other_paths):
+def unpack_release(version: str, folder: Path, *other_paths: str) -> Path:
     """Fill a folder, from which Python then imports that version. Without the history, the test is skipped."""
     archive = subprocess.run(
         ["git", "archive", COMMITS[version], *PACKAGES, *other_paths], cwd=ROOT, capture_output=True, check=False
@@ -34,5 +34,5 @@ def unpack_release(version, folder, *other_paths):
     metadata = folder / f"neurofed-{version}.dist-info"
     metadata.mkdir()
     (metadata / "METADATA").write_text(f"Metadata-Version: 2.1\nName: neurofed\nVersion: {version}\n")
-    (metadata / "entry_points.txt").write_text(distribution("neurofed").read_text("entry_points.txt"))
+    (metadata / "entry_points.txt").write_text(distribution("neurofed").read_text("entry_points.txt") or "")
     return folder

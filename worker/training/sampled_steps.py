@@ -65,14 +65,14 @@ class StepSample:
         return self._position >= (len(self._counted) + 0.5) * self._part_steps
 
     def _run_uncounted(self, train: Callable[[], Step]) -> Step:
-        nodes = torch.autograd._get_sequence_nr()
+        nodes = torch._C._autograd._get_sequence_nr()
         self._group.tracing = False
         try:
             step = train()
         finally:
             self._group.tracing = True
         attempts = 1 + step.repeats
-        self._operations.add((torch.autograd._get_sequence_nr() - nodes) // attempts)
+        self._operations.add((torch._C._autograd._get_sequence_nr() - nodes) // attempts)
         self._skipped.append(_Skipped(self._position, attempts))
         return step
 
