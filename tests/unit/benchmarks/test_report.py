@@ -16,8 +16,10 @@ from support.golden_lists import check_json_keys
 from support.results import finish, get_processor, list_commits, must, name_processor
 
 from benchmarks.report import wording, writer
+from benchmarks.report.current_rows import merge_results
 from benchmarks.report.derived_rows import average, count, keep
 from benchmarks.report.origins import find_origin, list_result_files
+from benchmarks.report.readme import render_headline
 from benchmarks.report.repeated_targets import REPEATED_TARGETS
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
@@ -44,7 +46,7 @@ def test_the_committed_report_is_that_of_the_committed_results() -> None:
     found = writer.load_results()
     assert writer.render_markdown(found) == (writer.HERE / "report.md").read_text(), "run `make report`"
     assert writer.render_records(found) == (writer.HERE / "records.md").read_text(), "run `make report`"
-    assert f"<!-- measured -->\n{writer.render_main_results(found)}\n<!-- end -->" in writer.README.read_text(), (
+    assert f"<!-- measured -->\n{render_headline(merge_results(found))}\n<!-- end -->" in writer.README.read_text(), (
         "run `make report`"
     )
 
