@@ -516,7 +516,6 @@ def assert_scores_belong_to_their_rounds(row, run, done, models, task, network, 
     if row["test data"] == "yes" or not run.data:
         assert [scores[number][metrics.LOSS] for number in accepted] == [loss_on(folder / "test", n) for n in accepted]
     elif "down" not in run.codec_settings:  # else workers have an approximation of the model
-        network.set_precision(task.precision)  # workers evaluate on their chip, the aggregator in fp32
         replies = [
             r for r in done.replies if (r.worker, r.kind, r.config.get("purpose")) == ("worker-0", "evaluate", None)
         ]
