@@ -41,10 +41,8 @@ class Trial(NamedTuple):
 
     @property
     def slack(self) -> float:
-        """The allowance of a trial that only guards against harm. Of an accuracy, it is at least one example."""
-        if is_fraction(self.score):
-            return max(_SLACK, 1 / self.examples) if self.examples else _SLACK
-        return _SLACK if self.score in DECIBEL_SCORES else _SLACK * abs(self.before)
+        """The allowance of a trial that only guards against harm. Of fewer than ten examples, none may be lost."""
+        return _SLACK if is_fraction(self.score) or self.score in DECIBEL_SCORES else _SLACK * abs(self.before)
 
 
 def find_failed(trials: Sequence[Trial]) -> Trial | None:

@@ -59,8 +59,11 @@ def test_one_worker_cannot_get_a_worse_model_accepted(reports, max_drop, replace
     assert decide(reports, max_drop=max_drop).replaces == replaces
 
 
-@pytest.mark.parametrize(("old", "lost", "replaces"), [(5, 1, True), (5, 2, False), (40, 4, True), (40, 5, False)])
-def test_a_cycle_may_lose_one_old_example_or_a_tenth_whatever_it_gains_on_new_ones(old, lost, replaces):
+@pytest.mark.parametrize(
+    ("old", "lost", "replaces"),
+    [(9, 0, True), (9, 1, False), (10, 1, True), (5, 2, False), (40, 4, True), (40, 5, False)],
+)
+def test_a_cycle_may_lose_a_tenth_of_the_old_examples_whatever_it_gains_on_new_ones(old, lost, replaces):
     def report(old_right, new_right):
         groups = {"old": GroupScore(old, old_right / old), "new": GroupScore(100, new_right / 100)}
         relayed = pack_groups([WorkerScores(old + 100, {}, groups)])
