@@ -119,7 +119,8 @@ def main() -> None:
     if options.only_runs:
         cases = {}
     torch.set_num_threads(1)
-    ledger, rows = Ledger.open(options.keep), list[Row]()
+    ledger = Ledger.open(options.keep)
+    rows: list[Row] = []
     with tempfile.TemporaryDirectory() as folder:
         work = Path(folder)
         settings: dict[str, str] = {}

@@ -142,7 +142,7 @@ def _describe_own_networks(result: Result) -> str:
     return (
         f"Of {len(networks.rows)} [networks in the styles of tutorials and papers](docs/python.md#speed), the "
         f"{len(fast)} that NeuroFed converts train at {_format_range(fast)} times the speed of a hand-written FedAvg "
-        f"loop, and the others at {_format_range(sampled)} times in rounds of 16 or 64 steps, and slower in short ones "
+        f"loop. The others reach {_format_range(sampled)} times in rounds of 16 or 64 steps, and less in short ones "
         f"{_describe_processor(result)}."
     )
 
