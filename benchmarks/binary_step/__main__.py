@@ -19,6 +19,7 @@ from support.results import Row, finish, must
 
 from benchmarks.binary_step import many_clients
 from benchmarks.binary_step.peers import measure_beside_peer
+from benchmarks.binary_step.start import measure_start
 from benchmarks.support.ledger import Ledger, make_parser
 from neuro_engine.threads import use_threads
 from worker.memory import reuse_heap
@@ -43,8 +44,7 @@ def list_targets(ledger: Ledger) -> Iterator[Row]:
     yield must("simulation: start with ten times the clients, times as long", growth, "<=", 12)
     yield must("simulation: time of a round over a hand-written loop's", read("over_hand", part="round"), "<=", 1.15)
     yield must("simulation: the same with counting", read("counted_over_hand", part="counted round"), "<=", 1.8)
-    singly = read("over_one_by_one", part="start")
-    yield must("simulation: start on arrays, over that on examples that are read one by one", singly, "<=", 0.4)
+    yield must("simulation: start with many clients, over version 0.10", read("over_release", part="start"), "<=", 0.4)
 
 
 def main() -> None:
@@ -57,7 +57,7 @@ def main() -> None:
     torch._dynamo.config.recompile_limit = 64  # each layer's neurons have their own shape
     if "simulation" in options.only:
         clients = many_clients.PER_ROUND if quick else 1000
-        ledger.once({"part": "start"}, partial(many_clients.measure_start, clients))
+        ledger.once({"part": "start"}, partial(measure_start, clients, 1 if quick else 3))
         measure_rounds = partial(many_clients.measure_rounds, clients, 1 if quick else 25)
         ledger.once({"part": "round"}, measure_rounds)
         ledger.once({"part": "counted round"}, partial(measure_rounds, counts=True))

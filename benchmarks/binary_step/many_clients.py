@@ -1,4 +1,7 @@
-"""`federate` with many clients and a tiny network of snnTorch: its start, and its rounds beside a loop in snnTorch."""
+"""`federate` with many clients and a tiny network of snnTorch: its start, and its rounds beside a loop in snnTorch.
+
+The module `start` also runs this file with version 0.10, so it imports nothing of the benchmarks.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,8 @@ from collections.abc import Callable, Sequence
 from typing import cast
 
 import torch
-from support.results import Row
 from torch import Tensor, nn
-from torch.utils.data import Dataset, TensorDataset
+from torch.utils.data import TensorDataset
 
 import neurofed
 
@@ -40,19 +42,6 @@ class TinyNetwork(nn.Module):
         return total
 
 
-class _OwnDataset(Dataset[tuple[Tensor, ...]]):
-    """A user's class may compute each example, so NeuroFed must read them one by one."""
-
-    def __init__(self, *tensors: Tensor) -> None:
-        self.tensors = tensors
-
-    def __len__(self) -> int:
-        return len(self.tensors[0])
-
-    def __getitem__(self, index: int) -> tuple[Tensor, ...]:
-        return tuple(tensor[index] for tensor in self.tensors)
-
-
 def _draw_clients(count: int) -> list[TensorDataset]:
     torch.manual_seed(0)
     inputs, labels = torch.rand(count, _EXAMPLES, _FEATURES), torch.randint(_CLASSES, (count, _EXAMPLES))
@@ -60,7 +49,7 @@ def _draw_clients(count: int) -> list[TensorDataset]:
 
 
 def _federate(
-    clients: Sequence[TensorDataset | _OwnDataset],
+    clients: Sequence[TensorDataset],
     rounds: int,
     after_round: Callable[[], object],
     *,
@@ -75,23 +64,14 @@ def _federate(
         )  # fmt: skip
 
 
-def _time_first_round_s(count: int, kind: type[TensorDataset | _OwnDataset] = TensorDataset) -> float:
-    clients, ends_s = [kind(*client.tensors) for client in _draw_clients(count)], list[float]()
+def time_start_s(count: int) -> float:
+    """The CPU time until the first round has ended, without that of imports."""
+    _federate(_draw_clients(PER_ROUND), 1, lambda: None)
+    clients = _draw_clients(count)
+    ends_s: list[float] = []
     began_s = time.process_time()
     _federate(clients, 1, lambda: ends_s.append(time.process_time()))
     return ends_s[0] - began_s
-
-
-def measure_start(few: int) -> Row:
-    """The CPU time until the first round has ended, with so many clients and with ten times as many.
-
-    The latter are also timed in Datasets whose examples are checked one by one.
-    """
-    _time_first_round_s(PER_ROUND)  # it imports the modules
-    few_s, many_s = (_time_first_round_s(count) for count in (few, 10 * few))
-    singly_s = _time_first_round_s(10 * few, _OwnDataset)
-    times = {"few_s": few_s, "many_s": many_s, "one_by_one_s": singly_s}
-    return {"clients": few, **times, "start_growth": many_s / few_s, "over_one_by_one": many_s / singly_s}
 
 
 def _run_round_by_hand(network: nn.Module, clients: list[TensorDataset]) -> None:
@@ -111,7 +91,7 @@ def _run_round_by_hand(network: nn.Module, clients: list[TensorDataset]) -> None
         parameter.data.copy_(total / PER_ROUND)
 
 
-def measure_rounds(count: int, rounds: int, *, counts: bool = False) -> Row:
+def measure_rounds(count: int, rounds: int, *, counts: bool = False) -> dict[str, float]:
     """After each round of the simulator, the loop makes one. With `counts`, the simulator also models the cost."""
     clients, network, stamps_s = _draw_clients(count), TinyNetwork(), list[float]()
 
