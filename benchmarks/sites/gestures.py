@@ -108,7 +108,7 @@ def _measure(work: Path, quick: bool) -> Row:
     shutil.rmtree(folder := work / "federation", ignore_errors=True)
     names = [f"site-{number}" for number in range(2 * _SITES)]
     trained, new = names[:_SITES], names[_SITES:]
-    _write_sites(work, [folder / name for name in names], quick)
+    write_sites(work, [folder / name for name in names], quick)
     pair = sorted((folder / _WRONG_SITE).iterdir())[0:8:7]
     exchange_classes(*pair)
     options = ("--workload=image-classification", "--preset=tiny", "--rounds=20") if quick else _GESTURE_RUN
@@ -116,10 +116,10 @@ def _measure(work: Path, quick: bool) -> Row:
         federation = _Federation(folder, stack)
         federation.join(trained, "trained")
         warnings = federation.train("first", options)["warnings"]
-        named = _list_named(federation.ask("evaluate", "--data=trained", "--run=first"))
+        named = list_named(federation.ask("evaluate", "--data=trained", "--run=first"))
         exchange_classes(*pair)
         federation.train("corrected", options)
-        still_named = _list_named(federation.ask("evaluate", "--data=trained", "--run=corrected"))
+        still_named = list_named(federation.ask("evaluate", "--data=trained", "--run=corrected"))
 
         federation.join(new, "new")
         began_s = federation.read_cpu_s(["aggregator", *new])
@@ -137,7 +137,7 @@ def _measure(work: Path, quick: bool) -> Row:
     return {
         "command_names_site": int(named == {_WRONG_SITE: [path.name for path in pair]}),
         "summary_names_site": int(any(f"At {_WRONG_SITE}," in warning["text"] for warning in warnings)),
-        "named_after_correction": len(still_named) + len(_list_named(compared)),
+        "named_after_correction": len(still_named) + len(list_named(compared)),
         "first_accuracy": compared["total"][0]["score"],
         "corrected_accuracy": compared["total"][1]["score"],
         "differing_figures": sum(a != b for a, b in zip(ours, theirs, strict=True)),
@@ -147,7 +147,7 @@ def _measure(work: Path, quick: bool) -> Row:
     }
 
 
-def _write_sites(work: Path, sites: Sequence[Path], quick: bool) -> None:
+def write_sites(work: Path, sites: Sequence[Path], quick: bool) -> None:
     """The people who train come first."""
     if quick:
         files = sorted((write_digits(work / "digits") / "train").rglob("*.png"))
@@ -163,7 +163,8 @@ def _write_sites(work: Path, sites: Sequence[Path], quick: bool) -> None:
         place.symlink_to(file)
 
 
-def _list_named(summary: dict[str, Any]) -> dict[str, list[str]]:
+def list_named(summary: dict[str, Any]) -> dict[str, list[str]]:
+    """The two classes of each site that the output of `evaluate --data` names for an exchange."""
     pairs = {site["site"]: site["scores"][-1]["exchanged"] for site in summary["sites"]}
     return {site: pair for site, pair in pairs.items() if pair is not None}
 

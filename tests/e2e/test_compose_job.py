@@ -1,13 +1,15 @@
 """The commands of docs/compose.md, from a folder to an answer. Each test builds on the one before.
 
-deploy/ci/image.sh has run their `docker compose build`. The engine reaches no hub, so the backbone is a tiny file.
+deploy/ci/image.sh has run their `docker compose build`. The engine reaches no hub, so the tests copy the backbone into it.
 These tests use the oldest Compose, and test_compose.py uses the newest.
 """
 
 import json
 import os
 import re
+import shutil
 import subprocess
+from functools import partial
 
 import numpy as np
 import pytest
@@ -23,7 +25,10 @@ from support.docker import (
     wait_until,
 )
 from support.folders import CLASSES, exchange_classes, write_image, write_video
+from support.gesture_sites import GESTURE_RUN, check_gesture_sites, write_gesture_sites
 from support.testbed.processes import free_port
+
+from neuro_engine.models.pretrained import DEFAULT_BACKBONE, find_source
 
 pytestmark = [pytest.mark.e2e, pytest.mark.drill, pytest.mark.timeout(900)]
 
@@ -161,3 +166,35 @@ def test_from_a_folder_of_images_to_an_upscaled_file(shell, files):
     assert count_updates(shell, "sharp") == ("super-resolution", 5)
     with Image.open(files / "small-x4.png") as image:
         assert image.size == (96, 96)
+
+
+@pytest.mark.timeout(3600)
+def test_the_service_cli_scores_gestures_at_each_site(shell, files, tmp_path):
+    """It begins without volumes. The last worker reads the subfolder `worker-0`."""
+    parts = files / "gesture-parts"
+    write_gesture_sites(tmp_path, [*(parts / f"worker-{number}" for number in range(5)), files / "sixth"])
+    shutil.copyfile(find_source(DEFAULT_BACKBONE), backbone := tmp_path / "resnet18.safetensors")
+    backbone.chmod(0o644)
+    shell(f"{REMOVE_ALL}; printf 'NEUROFED_FILES={files}\\nNEUROFED_WORKER_DATA={parts}\\n' >deploy/.env")
+    shell(f"docker compose up --detach --wait; docker compose cp {backbone} aggregator:/cache/")
+
+    def call(*arguments):
+        return shell(" ".join(["docker compose run --rm cli", *arguments]))
+
+    def train(run):
+        call("submit", *GESTURE_RUN, "--data=own", f"--set=workload.backbone=/cache/{backbone.name}", f"--run-id={run}")
+        call("monitor", run)
+
+    def join_sixth():
+        (parts / "worker-0").rename(parts / "worker-5")
+        shutil.copytree(files / "sixth", parts / "worker-0")
+        shell("echo NEUROFED_WORKERS=6 >>deploy/.env; docker compose up --detach --wait")
+
+    check_gesture_sites(
+        ("worker-2", parts / "worker-2"),
+        "worker-6",
+        train=train,
+        score_sites=partial(call, "evaluate", "--data=own"),
+        join_sixth=join_sixth,
+        score_sixth_locally=partial(call, "evaluate", "sixth"),
+    )

@@ -4,11 +4,15 @@ import csv
 import json
 import os
 import signal
+import subprocess
+import sys
 import urllib.request
+from functools import partial
 
 import numpy as np
 import pytest
 from support.folders import CLASSES, exchange_classes, write_image
+from support.gesture_sites import GESTURE_RUN, check_gesture_sites, write_gesture_sites
 from support.hues import PACKAGE, install
 
 import neurofed
@@ -156,6 +160,38 @@ def test_each_site_has_a_row_and_a_wrong_one_is_named(federation, monkeypatch):
             client.fetch_run("none", folder / "copies")
         assert not any((folder / "copies").iterdir())
         assert neurofed.open_run(client.fetch_run("good", folder / "copies")).report["final"] == report["final"]
+
+
+@pytest.mark.drill
+@pytest.mark.timeout(3600)
+def test_gestures_are_scored_at_the_sites_behind_a_relay(federation, monkeypatch):
+    folder, names = federation.folder, [f"site-{number}" for number in range(6)]
+    write_gesture_sites(folder / "clips", [folder / name for name in names])
+    sites = Sites(federation, monkeypatch)
+    federation.start("relay", federation.address, "--name", "hall", "--workers", "5", "--address-file", "relay")
+    federation.wait_until((folder / "relay").exists, "the relay")
+
+    def call(*arguments):
+        command = [sys.executable, "-m", "neurofed", *arguments]
+        return subprocess.check_output(command, cwd=folder, text=True)
+
+    def join(name):
+        sites.join(name, address=(folder / "relay").read_text())
+
+    def train(run):
+        sites.ask("submit", *GESTURE_RUN, "--data=camera", "--strategy=tree", "--workers=1", f"--run-id={run}")
+        call("monitor", run, "--address", federation.address)
+
+    for name in names[:5]:
+        join(name)
+    check_gesture_sites(
+        ("hall/site-2", folder / "site-2"),
+        "hall/site-5",
+        train=train,
+        score_sites=partial(call, "evaluate", "--data=camera", "--address", federation.address),
+        join_sixth=partial(join, "site-5"),
+        score_sixth_locally=partial(call, "evaluate", "site-5"),
+    )
 
 
 def test_the_sites_behind_a_relay_answer_while_a_run_trains(federation, monkeypatch):
