@@ -19,6 +19,7 @@ _EXAMPLES: Final = {
     "best-validation": "validation examples, against the best model so far",
     "best-test": "test examples, against the best model so far",
     "old": "held-out examples by which the earlier model was accepted",
+    "old-labels": "examples that had their labels when the earlier model was accepted",
     "most-workers": "held-out examples, if no single worker outweighs the others",
 }
 _MARGINS: Final = {"undecided": ", which is within the margin of error"}

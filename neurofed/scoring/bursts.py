@@ -15,6 +15,10 @@ OLD, NEW, ALL = "old", "new", "all"
 """Groups of held-out examples. A report without the sizes of its groups counts as `ALL`."""
 LABELS: Final = "labels"
 """All new examples, also those for training. Only the model before the burst has seen none of them."""
+OLD_LABELS: Final = "old-labels"
+"""A sample of all examples, also those for training, that had their label when the current model was accepted."""
+MAX_OLD_LABELS: Final = 64
+"""Of each worker."""
 _REMEMBERED_BURSTS: Final = 10
 _MAX_LABELS: Final = 1 << 31
 

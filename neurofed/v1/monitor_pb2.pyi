@@ -2307,7 +2307,8 @@ class ReplacementChecked(_message.Message):
     data: _builtins.str
     """data names the examples that have refused the model, or else those that choose: `validation`, `test` or `workers`.
     `old` are those by which the earlier model was accepted. `most-workers` has the workers' winsorised mean. With
-    `best-validation` and `best-test`, `before` is the score of the run's best model so far.
+    `best-validation` and `best-test`, `before` is the score of the run's best model so far. `old-labels` is a sample
+    of the examples, also those for training, that had their labels when the earlier model was accepted.
     """
     verdict: _builtins.str
     """verdict is `better` or `not-better` if the difference is beyond chance, `undecided` if it is not, and else empty."""

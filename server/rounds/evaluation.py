@@ -16,7 +16,7 @@ from flwr.app import ArrayRecord
 from google.protobuf.message import Message as Payload
 
 from neurofed import flower, metrics
-from neurofed.scoring.bursts import NEW, OLD
+from neurofed.scoring.bursts import MAX_OLD_LABELS, NEW, OLD, OLD_LABELS
 from neurofed.scoring.paired import unpack_pairs
 from neurofed.scoring.score_counts import pack_counts, unpack_counts
 from neurofed.scoring.scores import Evaluation, combine
@@ -205,7 +205,7 @@ def _get_counts(scores: Scores) -> ClassifierScores | None:
 
 
 class GroupScore(NamedTuple):
-    """The main score on the old or on the new held-out examples. Their number is 1 if it is hidden."""
+    """The main score on a group of `neurofed.scoring.bursts`. Its size is 1 if it is hidden."""
 
     examples: int
     value: float
@@ -269,8 +269,10 @@ def read_scores(reported: Mapping[str, Any], classes: Sequence[str] = ()) -> Wor
 
 def _read_groups(reported: Scores, examples: int) -> dict[str, GroupScore]:
     parts = metrics.parts(reported, metrics.BURST)
-    sizes = {group: parts.get(f"{group}/examples", 1) for group in (OLD, NEW) if group in parts}
-    return {group: GroupScore(int(size), parts[group]) for group, size in sizes.items() if 1 <= size <= examples}
+    # A relay reports for several workers, but not for more than it has held-out examples
+    most = {OLD: examples, NEW: examples, OLD_LABELS: MAX_OLD_LABELS * examples}
+    sizes = {group: parts.get(f"{group}/examples", 1) for group in most if group in parts}
+    return {group: GroupScore(int(size), parts[group]) for group, size in sizes.items() if 1 <= size <= most[group]}
 
 
 def combine_group(workers: Iterable[WorkerScores], group: str) -> GroupScore | None:
@@ -283,7 +285,7 @@ def combine_group(workers: Iterable[WorkerScores], group: str) -> GroupScore | N
 def pack_groups(workers: Collection[WorkerScores]) -> dict[str, float]:
     """The metrics with which one worker would report the groups of all these workers."""
     packed: dict[str, float] = {}
-    for group in (OLD, NEW):
+    for group in (OLD, NEW, OLD_LABELS):
         if total := combine_group(workers, group):
             packed |= {f"{metrics.BURST}/{group}": total.value, f"{metrics.BURST}/{group}/examples": total.examples}
     return packed

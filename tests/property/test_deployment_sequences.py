@@ -295,6 +295,20 @@ def test_new_labels_do_not_outvote_old_ones_and_count_once_they_are_corrected(op
     assert (site.deployed, site.score_deployed()) == (f"{name}@12", 1)
 
 
+@pytest.mark.parametrize("options", [{}, PLAIN])
+def test_new_labels_do_not_outvote_old_ones_of_which_none_is_held_out(open_site, options):
+    site, rng = open_site(has_test_data=False), np.random.default_rng(0)
+    for node in NODES:
+        shutil.rmtree(site.folder / f"{node}/test/right")
+    name = site.submit(**CONTINUAL, **options)
+    site.train(name)
+    for node, number in product(NODES, range(60)):
+        write_image(site.folder / f"{node}/train/left/x{number}", "right", rng, side=8)
+    site.train(name)
+    checked = site.manager.get(name).snapshot.replacement
+    assert (site.deployed, checked.data, checked.before) == (f"{name}@2", "old-labels", 1)
+
+
 @pytest.mark.parametrize(
     ("options", "reason"),
     [

@@ -7,6 +7,7 @@ content, so an example stays old with a corrected label.
 from __future__ import annotations
 
 import copy
+import math
 import os
 from collections.abc import Callable, Mapping, Sequence
 
@@ -15,7 +16,7 @@ import numpy.typing as npt
 import xxhash
 
 from neurofed import metrics
-from neurofed.scoring.bursts import LABELS, NEW, OLD, choose_burst_score
+from neurofed.scoring.bursts import MAX_OLD_LABELS, NEW, OLD, choose_burst_score
 from neurofed.scoring.scores import Evaluation
 from worker.compat.contents import hash_earlier_contents, upgrade_contents
 from worker.data.split_history import find_history
@@ -52,12 +53,10 @@ def find_old_examples(own_data: OwnData, state: RoundState, task: TaskConfig) ->
     return was_held_out & (_look_up_rounds(known, contents, 0) <= last_old)
 
 
-def find_new_labels(
-    own_data: OwnData, state: RoundState, name: str, round_number: int, first_round: int
-) -> list[Example]:
-    """The examples, held out or not, whose content has its label only since `first_round`. This stores them.
+def date_labels(own_data: OwnData, state: RoundState, name: str, round_number: int) -> list[tuple[Example, int]]:
+    """Each labelled example, held out or not, with the round since which its content has that label. This stores them.
 
-    Those of the first call do not count: an earlier version or run may have trained on them.
+    Those of the first call get round -1: an earlier version or run may have trained on them.
     """
     examples = [example for example in (*own_data.train, *own_data.test) if example.label]
     if not examples:
@@ -69,7 +68,13 @@ def find_new_labels(
     pairs = zip(digests, earlier, strict=True)
     rounds = np.array([known.get(digest, known.get(old, default)) for digest, old in pairs], np.int64)
     _store_rounds(state, _LABELS_PREFIX + name, round_number, known, digests, rounds)
-    return [example for example, first in zip(examples, rounds, strict=True) if first >= first_round]
+    return list(zip(examples, rounds.tolist(), strict=True))
+
+
+def sample_old_labels(dated: Sequence[tuple[Example, int]], accepted_round: int) -> list[Example]:
+    """Examples that had their label in that round. The sample is evenly spaced, so each model gets the same one."""
+    old = [example for example, since in dated if since <= accepted_round]
+    return old[:: math.ceil(len(old) / MAX_OLD_LABELS) or 1]
 
 
 def _hash_labels(examples: Sequence[Example], contents: Mapping[str, int]) -> list[int]:
@@ -130,12 +135,12 @@ def score_groups(
     return found
 
 
-def score_new_labels(
-    trainer: Trainer, own_data: OwnData, examples: Sequence[Example], evaluate: Callable[[], Evaluation]
+def score_labels(
+    group: str, trainer: Trainer, own_data: OwnData, examples: Sequence[Example], evaluate: Callable[[], Evaluation]
 ) -> dict[str, float]:
-    """As `score_groups`, for the result of `find_new_labels`."""
+    """As `score_groups`, for examples that need not be held out."""
     scores = _score_part(trainer, own_data, [example._replace(held_out=True) for example in examples], evaluate)
-    return _to_metrics(LABELS, metrics.ACCURACY, scores, len(examples))
+    return _to_metrics(group, metrics.ACCURACY, scores, len(examples))
 
 
 def _score_part(

@@ -10,6 +10,7 @@ from flwr.app import ConfigRecord, Context, Message, MetricRecord, RecordDict
 
 from neurofed import metrics
 from neurofed.options.compatibility import is_masked
+from neurofed.scoring.bursts import LABELS, OLD_LABELS
 from neurofed.scoring.scores import Evaluation
 from neurofed.transport.record_names import (
     AT_SITES,
@@ -19,7 +20,7 @@ from neurofed.transport.record_names import (
     METRICS,
 )
 from neurofed.transport.site_records import CAUSE, SITE
-from worker.continual.burst_scores import find_new_labels, find_old_examples, score_groups, score_new_labels
+from worker.continual.burst_scores import date_labels, find_old_examples, sample_old_labels, score_groups, score_labels
 from worker.handlers.messages import read_inputs
 from worker.handlers.site_scores import score_site
 from worker.handlers.trainers import PERSONAL, ModelCallback, Trainers, pass_on_model
@@ -97,7 +98,12 @@ def _add_cycle_scores(
     scores.update(groups)
     if first_round is None or task.unseen_by:
         return
-    labels = find_new_labels(own_data, state, task.data, task.evaluated_round, first_round)
-    # Under --privacy, nothing about training examples may leave the worker in the clear
-    if task.purpose == IN_USE and trainer.run.privacy in ("", "none"):
-        scores.update(score_new_labels(trainer, own_data, labels, score))
+    dated = date_labels(own_data, state, task.data, task.evaluated_round)
+    if trainer.run.privacy not in ("", "none"):  # nothing about training examples may leave the worker in the clear
+        return
+    if task.purpose == IN_USE:
+        new = [example for example, since in dated if since >= first_round]
+        scores.update(score_labels(LABELS, trainer, own_data, new, score))
+    if task.accepted_round is not None and own_data.test:
+        old = sample_old_labels(dated, task.accepted_round)
+        scores.update(score_labels(OLD_LABELS, trainer, own_data, old, score))

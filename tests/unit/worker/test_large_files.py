@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 import xxhash
 
-from worker.continual.burst_scores import find_new_labels, find_old_examples
+from worker.continual.burst_scores import date_labels, find_old_examples
 from worker.data.own_data import OwnFolder
 from worker.data.split_history import SplitHistory
 from worker.state import State, StateStore
@@ -121,9 +121,9 @@ def test_labels_that_0_10_has_seen_are_not_new(tmp_path):
     state = SimpleNamespace(store=StateStore(tmp_path / "state"), run_id="run")
     digest = xxhash.xxh3_64_intdigest(f"{hash_as_0_10(tmp_path / '0.png')}/cat".encode()) >> 1
     state.store.save("run", "labelled-since-own", State(1, {"rounds": np.array([[digest, -1]])}))
-    assert find_new_labels(OwnData(tmp_path, examples), state, "own", 5, 5) == examples[1:]
+    assert date_labels(OwnData(tmp_path, examples), state, "own", 5) == [(examples[0], -1), (examples[1], 5)]
     write(tmp_path, "0.png", 0, "new")
-    assert find_new_labels(OwnData(tmp_path, examples), state, "own", 6, 6) == examples[:1]
+    assert date_labels(OwnData(tmp_path, examples), state, "own", 6) == [(examples[0], 6), (examples[1], 5)]
 
 
 def test_a_worker_that_starts_again_does_not_hash_its_large_files_again(tmp_path, monkeypatch):

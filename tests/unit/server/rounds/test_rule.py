@@ -76,6 +76,23 @@ def test_a_cycle_may_lose_a_tenth_of_the_old_examples_whatever_it_gains_on_new_o
     assert ("by which the earlier model was accepted" in state_decision(checked)) != replaces
 
 
+@pytest.mark.parametrize(
+    ("held_out", "before", "after", "replaces"),
+    [(1, 1, 0.75, False), (1, 1, 0.9, True), (0.7, 1, 0.7, True), (0.7, 1, 0.5, False), (1, 0.8, 0.75, True)],
+    ids=["half of a scene is swapped", "a tenth", "memorised", "more than was memorised", "easy held-out examples"],
+)
+def test_a_challenger_that_is_right_on_few_held_out_examples_must_also_keep_the_old_labels(
+    held_out, before, after, replaces
+):
+    def report(on_labels):
+        worker = WorkerScores(3, {}, {"old": GroupScore(3, held_out), "old-labels": GroupScore(32, on_labels)})
+        return {1: read_scores({"num-examples": 9, "accuracy": held_out} | pack_groups([worker] * 3))}
+
+    checked = ScorePairs(RunSpec(), "workers", report(before), report(after)).decide()
+    assert (checked.replaces, checked.examples) == (replaces, 9 if replaces else 96)
+    assert ("96 examples that had their labels" in state_decision(checked)) != replaces
+
+
 def test_only_workers_that_scored_both_models_on_equally_many_examples_decide():
     easy, hard = WorkerScores(10, {"accuracy": 0.9}), WorkerScores(10, {"accuracy": 0.2})
 
