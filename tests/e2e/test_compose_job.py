@@ -1,6 +1,6 @@
 """The commands of docs/compose.md, from a folder to an answer. Each test builds on the one before.
 
-deploy/ci/image.sh has run their `docker compose build`. The engine reaches no hub, so the tests copy the backbone into it.
+deploy/ci/image.sh has run their `docker compose build`. The engine reaches no hub, so the backbone is a file.
 These tests use the oldest Compose, and test_compose.py uses the newest.
 """
 
