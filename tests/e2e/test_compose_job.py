@@ -173,7 +173,7 @@ def test_the_service_cli_scores_gestures_at_each_site(shell, files, tmp_path):
     """It begins without volumes. The last worker reads the subfolder `worker-0`."""
     parts = files / "gesture-parts"
     write_gesture_sites(tmp_path, [*(parts / f"worker-{number}" for number in range(5)), files / "sixth"])
-    shutil.copyfile(find_source(DEFAULT_BACKBONE), backbone := tmp_path / "resnet18.safetensors")
+    shutil.copyfile(find_source(DEFAULT_BACKBONE).path, backbone := tmp_path / "resnet18.safetensors")
     backbone.chmod(0o644)
     shell(f"{REMOVE_ALL}; printf 'NEUROFED_FILES={files}\\nNEUROFED_WORKER_DATA={parts}\\n' >deploy/.env")
     shell(f"docker compose up --detach --wait; docker compose cp {backbone} aggregator:/cache/")
