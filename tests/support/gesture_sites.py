@@ -47,4 +47,5 @@ def check_gesture_sites(wrong, sixth, *, train, score_sites, join_sixth, score_s
     for remote, run in zip(scores, runs, strict=True):
         local = json.loads(score_sixth_locally(run, "--json"))
         figures = remote["examples"], remote["score"], remote["interval"]
-        assert figures == (local["examples"], local["accuracy"], local["accuracy_interval"])
+        expected = local["examples"], local["accuracy"], local["accuracy_interval"]
+        assert figures == expected, f"{run}: the site has {figures}, and the local evaluation {expected}"
