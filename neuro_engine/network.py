@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 
@@ -63,9 +63,17 @@ class SpikingNetwork(nn.Module):
             return self.coverage.list_missing()
         return [name.removeprefix("layers.") for name in find_uncounted_layers(self)]
 
-    def get_precision(self) -> str:
-        """The name of the number format in which the engines store values."""
-        return self._precision.name
+    def save_precision(self) -> Callable[[], None]:
+        """Return a function that undoes `set_precision`. Layers can differ: those of a backbone bring their format."""
+        own = self._precision
+        of_layers = [(layer, layer.precision) for _, layer in self.engine_layers()]
+
+        def restore() -> None:
+            self._precision = own
+            for layer, saved in of_layers:
+                layer.precision = saved
+
+        return restore
 
     def set_precision(self, name: str) -> None:
         """Choose the number format in which the engines store values, see `neuro_engine.precision`.

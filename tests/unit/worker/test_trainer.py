@@ -3,6 +3,7 @@ import math
 
 import pytest
 import torch
+from support.backbones import write_tiny_resnet
 
 from neuro_engine.cost import Cost
 from neurofed import metrics
@@ -73,6 +74,23 @@ def test_a_worker_scores_the_network_of_predictions_and_trains_as_before(arrays)
 
     assert dict(trainer.evaluate(trained)) == expected
     assert _bits(trainer.train(arrays, 1, PARTS, 1, _quiet).arrays) == _bits(trained)
+
+
+@pytest.mark.slow
+def test_a_worker_scores_each_layer_in_the_format_that_predictions_use(tmp_path):
+    """The stages of a backbone store float16, and the head float32."""
+    settings = {"backbone": str(write_tiny_resnet(tmp_path / "tiny.safetensors")), "size": "32"}
+    run = spec.default_spec()
+    run.MergeFrom(RunSpec(workload="image-classification", preset="fine-tuned", settings=settings))
+    trainer = Trainer(spec.to_run_config(run), "core20_28nm")
+    network = trainer.task.build_model()
+    trainer.task.calibrate(network)
+    expected = dict(trainer.task.score(network))
+    assert dict(trainer.evaluate(state_arrays(network))) == expected
+
+    for name in ("fp16", "fp32"):
+        network.set_precision(name)
+        assert dict(trainer.task.score(network)) != expected  # or else this test could not fail
 
 
 def test_a_task_is_made_for_the_rounds_of_its_run():
