@@ -104,6 +104,6 @@ def _add_cycle_scores(
     if task.purpose == IN_USE:
         new = [example for example, since in dated if since >= first_round]
         scores.update(score_labels(LABELS, trainer, own_data, new, score))
-    if task.accepted_round is not None and own_data.test:
+    if task.accepted_round and own_data.test:  # the model of round 0 may have learned other labels
         old = sample_old_labels(dated, task.accepted_round)
         scores.update(score_labels(OLD_LABELS, trainer, own_data, old, score))

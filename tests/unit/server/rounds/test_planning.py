@@ -261,7 +261,8 @@ def test_a_cycle_scores_each_model_once_on_each_set_and_that_is_no_training_cost
     monkeypatch.setattr(ColourTask, "score", count)
     fleet.train({}, every_s=1, rounds=2, strategy="median", max_drop=0.1)
     of_second_cycle = sorted((size, times) for (number, (_, size)), times in scored.items() if number == 2)
-    assert of_second_cycle == [(8, 3), (8, 3), (20, 1)], "the aggregator still has the score of the earlier model"
+    held_out, old_labels = [(8, 3)] * 2, [(32, 3)] * 2
+    assert of_second_cycle == [*held_out, (20, 1), *old_labels], "the aggregator still has the earlier model's score"
     first, second = (sum(worker.bytes_down for worker in view.workers) for view in fleet.run.snapshot.rounds)
     assert second < first
     assert fleet.run.snapshot.comparison_bytes > second
