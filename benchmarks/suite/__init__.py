@@ -25,5 +25,5 @@ FINISHED_STUDIES: Final = dict.fromkeys(
         "video_reading",
     ],
     "63065e5c",
-)
+) | {"rare_classes": "ce3fb917"}
 """Records whose program is gone, with a commit that has it."""

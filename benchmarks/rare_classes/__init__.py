@@ -1,1 +1,0 @@
-"""Whether a classifier finds rare classes by default."""
