@@ -1,4 +1,4 @@
-"""Writes `benchmarks/report.md`, the README's tables and a page with charts."""
+"""Writes `benchmarks/report.md` and the README's table."""
 
 from benchmarks.report.writer import main
 

@@ -20,24 +20,6 @@ def average(*keys: str) -> Derive:
     return derive
 
 
-def count(key: str, figure: str, passes: Callable[[Any], bool]) -> Derive:
-    """One row for each value of `key`: the number of `rows` with the figure, and of those whose figure `passed`."""
-
-    def derive(rows: Rows) -> Rows:
-        groups = _group([row for row in rows if figure in row], (key,))
-        return [
-            {**shared, "rows": len(group), "passed": sum(passes(row[figure]) for row in group)}
-            for shared, group in groups
-        ]
-
-    return derive
-
-
-def keep(key: str, *values: object) -> Derive:
-    """The rows that have one of these values."""
-    return lambda rows: [row for row in rows if row.get(key) in values]
-
-
 def _group(rows: Rows, keys: Sequence[str]) -> list[tuple[dict[str, Any], Rows]]:
     """The values that the rows of each group share, and these rows. Rows that lack a key are left out."""
     groups: dict[tuple[Any, ...], list[Mapping[str, Any]]] = {}

@@ -21,10 +21,8 @@ class Table:
         lines: keys whose values together name a line.
         figures: headings of the columns, by key of the figure. With `across` there is one, and its heading is not used.
         across: key whose values name the columns.
-        spread: keys of a lower and an upper bound, shown after the figure.
         only: values that the rows must have.
         show: function that formats a figure.
-        drawn: whether the page also has a chart for each column.
         derive: function that makes the table's rows from those of the benchmark, such as means over the seeds.
     """
 
@@ -33,19 +31,17 @@ class Table:
     lines: tuple[str, ...]
     figures: Mapping[str, str]
     across: str = ""
-    spread: tuple[str, str] | None = None
     only: Mapping[str, Any] = field(default_factory=dict)
     show: Callable[[float], str] = format_value
-    drawn: bool = False
     derive: Callable[[Rows], Rows] = list
 
-    def cells(self, rows: Rows, reword: Callable[[str], str] = str) -> dict[str, dict[str, tuple[Any, str]]]:
-        """The figures by line and column, each as a value and as a text. `reword` changes the names in the rows.
+    def cells(self, rows: Rows, reword: Callable[[str], str] = str) -> dict[str, dict[str, str]]:
+        """The figures by line and column. `reword` changes the names in the rows.
 
         Raises:
             ValueError: if two rows have the same line and column, because only one would be shown.
         """
-        found: dict[str, dict[str, tuple[Any, str]]] = {}
+        found: dict[str, dict[str, str]] = {}
         for row in self.derive(rows):
             if any(row.get(key) != value for key, value in self.only.items()) or self.lines[0] not in row:
                 continue
@@ -56,16 +52,9 @@ class Table:
                 column = reword(_name(self.across, row[self.across])) if self.across else heading
                 if column in found.setdefault(line, {}):
                     raise ValueError(f"{self.title}: two rows have a figure for {line!r}, {column!r}")
-                found[line][column] = row[key], self._text(row, key)
+                values = row[key] if isinstance(row[key], list) else [row[key]]
+                found[line][column] = ", ".join(map(self.show, values))
         return {line: cells for line, cells in found.items() if cells}
-
-    def _text(self, row: Mapping[str, Any], key: str) -> str:
-        value = row[key]
-        text = ", ".join(map(self.show, value)) if isinstance(value, list) else self.show(value)
-        if self.spread is None:
-            return text
-        low, high = (self.show(row[bound]) for bound in self.spread)
-        return f"{text} ({low} to {high})"
 
 
 def format_whole(value: float) -> str:

@@ -1,18 +1,16 @@
-"""Makes one report of all saved results: their tables, and the targets that were missed or not measured.
+"""Writes the suite's report from its saved results: their tables, and the targets that were missed or not measured.
 
-`make report` writes `report.md` for the suite, `records.md` for all other benchmarks, and the README's table. These
-are committed; a page with charts is not. It does not measure anything.
+`make report` writes `report.md` and the README's table. It measures nothing, and leaves `records.md` alone.
 """
 
 from __future__ import annotations
 
-import ast
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import groupby
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 from packaging.version import Version
 from support.results import format_value, list_commits
@@ -21,26 +19,14 @@ from benchmarks.report import wording
 from benchmarks.report.current_rows import Result, merge_results
 from benchmarks.report.origins import NEXT_RELEASE, list_result_files, load_origins
 from benchmarks.report.readme import render_headline, render_results
-from benchmarks.report.repeated_targets import drop_repeated_targets, list_repeats
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import CHAPTERS, TABLES
 from benchmarks.report.tuning import TUNING
-from benchmarks.suite import FINISHED_STUDIES, SUITE
-from benchmarks.support.figures import TEMPLATES
-from neurofed.report import parts
-from neurofed.report.charts import bar_chart
-from neurofed.report.page import read_style
 from neurofed.storage.files import write_atomically
 from neurofed.storage.modes import PUBLIC
 
 HERE: Final = Path(__file__).parent.parent
 README: Final = HERE.parent / "README.md"
-PAGE: Final = HERE.parent / "build" / "benchmarks.html"
-_DRILLS: Final = HERE.parent / "tests" / "drills"
-_ABOUT_PAGE: Final = (
-    "Each table says whether its figures are measured, counted or modelled. "
-    "The file benchmarks/report.md explains how to read them."
-)
 _MISSED: Final = "MISSED"
 _NOT_MEASURED: Final = "not measured"
 _TARGET_COLUMNS: Final = ("target", "limit", "result", "verdict")
@@ -53,16 +39,15 @@ _DEFAULT_REASONS: Final = {_MISSED: "The cause is not known.", _NOT_MEASURED: "T
 
 
 def load_results() -> list[Result]:
-    """The saved results with their origins, in the order of `TABLES`. No target occurs twice."""
+    """The records and the suite's results, with their origins."""
     origins = load_origins()
-    found = [{**json.loads(path.read_text()), "folder": path.parent.name} for path in list_result_files()]
+    found = [json.loads(path.read_text()) for path in list_result_files()]
     for result in found:
         result["origins"] = {
             commit: origins.get(f"{result['name']} {commit}", {"version": NEXT_RELEASE})
             for commit in list_commits(result)
         }
-    found.sort(key=lambda result: list(TABLES).index(result["name"]))
-    return drop_repeated_targets(found)
+    return found
 
 
 def _find_subject(result: Result) -> str:
@@ -71,8 +56,7 @@ def _find_subject(result: Result) -> str:
 
 def render_markdown(found: Sequence[Result]) -> str:
     """The report: the main results, and the benchmarks of the suite with their misses."""
-    suite = [result for result in found if result["name"] in SUITE]
-    records = [result for result in found if result["name"] not in SUITE]
+    suite = [result for name in TABLES for result in found if result["name"] == name]
     lines = [
         "# Benchmarks",
         "",
@@ -94,8 +78,7 @@ def render_markdown(found: Sequence[Result]) -> str:
             [[_link_section(result["name"]), *row] for result in suite for row in _explain_open_targets(result)],
         ),
         "",
-        f"The records have {_count_targets(records)}. [Each record](records.md) lists its own misses.",
-        "A target that both the suite and a record check counts once, with the suite's result.",
+        "[Each record](records.md) lists its own misses.",
         "",
         "A system test checks one more target, and it is missed: the container images have 1.5 GB instead of 1.3 GB.",
         "torch takes 0.5 GB of an image, and the other Python packages take 0.9 GB (measured).",
@@ -103,30 +86,12 @@ def render_markdown(found: Sequence[Result]) -> str:
         wording.read_text("reading.md.in"),
         "## The suite",
         "",
-        *_render_chapters(suite, found),
+        *_render_chapters(suite),
     ]
     return "\n".join([*lines, "", wording.read_text("repeat.md.in")])
 
 
-def render_records(found: Sequence[Result]) -> str:
-    """The page of the benchmarks that are repeated only when their code changes."""
-    lines = [
-        "# Records",
-        "",
-        "A *record* is a stored study, such as a baseline, a long run or an ablation.",
-        "We repeat a record when its code changes, unless its study is finished.",
-        "So the table below names the versions that measured each one. `make report` writes this page.",
-        "",
-        "[The report](report.md) has the benchmarks that each release repeats.",
-        "It also explains [how to read the results](report.md#how-to-read-the-results),",
-        "and [how to repeat them](report.md#repeat-the-benchmarks).",
-        "",
-        *_render_chapters([result for result in found if result["name"] not in SUITE], found),
-    ]
-    return "\n".join([*lines, ""])
-
-
-def _render_chapters(shown: Sequence[Result], found: Sequence[Result]) -> list[str]:
+def _render_chapters(shown: Sequence[Result]) -> list[str]:
     chapters = [(subject, list(results)) for subject, results in groupby(shown, _find_subject)]
     rows = []
     for subject, results in chapters:
@@ -134,7 +99,7 @@ def _render_chapters(shown: Sequence[Result], found: Sequence[Result]) -> list[s
         rows += [
             [
                 _link_section(r["name"]),
-                _read_summary(r["name"]),
+                wording.load_summaries()[r["name"]],
                 TUNING[r["name"]].data,
                 _describe_span(r, "version"),
                 _describe_span(r, "date"),
@@ -143,7 +108,7 @@ def _render_chapters(shown: Sequence[Result], found: Sequence[Result]) -> list[s
         ]
     lines = _table(["benchmark", "subject", "settings chosen on", "version", "date"], rows)
     for subject, results in chapters:
-        lines += ["", f"## {subject}", *(line for result in results for line in _render_result(result, found))]
+        lines += ["", f"## {subject}", *(line for result in results for line in _render_result(result))]
     return lines
 
 
@@ -164,15 +129,10 @@ def _explain_open_targets(result: Result) -> list[list[str]]:
     return rows
 
 
-def _render_result(result: Result, found: Sequence[Result]) -> list[str]:
+def _render_result(result: Result) -> list[str]:
     name = result["name"]
-    command = f"PYTHONPATH=tests python -m drills.{name}" if _is_drill(name) else f"python -m benchmarks.{name}"
-    about = f"The command is `{command}`, and [the results file]({result['folder']}/{name}.json) has all rows."
-    if name in FINISHED_STUDIES:
-        about += f" This study is finished, so check out commit {FINISHED_STUDIES[name]} for its program."
-    if repeats := " and ".join(map(_link_section, list_repeats(found, name))):
-        about += f" The suite repeats the main rows in {repeats}, and the README and the manual quote those."
-    lines = ["", f"### {name}", "", _read_summary(name), "", about, "", _provenance(result)]
+    about = f"The command is `python -m benchmarks.{name}`, and [the results file](results/{name}.json) has all rows."
+    lines = ["", f"### {name}", "", wording.load_summaries()[name], "", about, "", _provenance(result)]
     if tuning := _describe_tuning(result):
         lines += ["", tuning]
     for table in TABLES[name]:
@@ -180,12 +140,9 @@ def _render_result(result: Result, found: Sequence[Result]) -> list[str]:
         lines += ["", f"**{table.title}** ({table.source})", "", *_table(["", *columns], cells)]
     if note := wording.load_notes().get(name):
         lines += ["", note]
-    if open_targets := _explain_open_targets(result):
+    if _list_open_targets(result):
         counted = f"This benchmark has {_count_targets([result])}."
-        if name in SUITE:
-            lines += ["", f"{counted} [The table of misses](#missed-targets) gives the reasons."]
-        else:
-            lines += ["", counted, "", *_table([*_TARGET_COLUMNS, "reason"], open_targets)]
+        lines += ["", f"{counted} [The table of misses](#missed-targets) gives the reasons."]
     return lines
 
 
@@ -199,59 +156,11 @@ def render_main_results(found: Sequence[Result]) -> str:
     return render_results(merge_results(found))
 
 
-def render_html(found: Sequence[Result]) -> str:
-    """The report as one page that loads no other files, in the style of a run's report."""
-    about = f"{_ABOUT_PAGE} The benchmarks have {_count_targets(found)}."
-    sections = [_build_section(result) for result in found]
-    return TEMPLATES.render("benchmarks.html", style=read_style(), about=about, sections=sections)
-
-
-class _Section(NamedTuple):
-    name: str
-    about: str
-    figures: list[parts.Figure]
-    open_targets: parts.Table
-    tables: list[tuple[str, parts.Table]]
-
-
-def _build_section(result: Result) -> _Section:
-    targets: list[list[parts.Cell]] = [
-        [wording.reword(result["name"], name), limit, got, parts.Styled(verdict, f"state {_STATES[verdict]}")]
-        for name, limit, got, verdict in _list_open_targets(result)
-    ]
-    figures: list[parts.Figure] = []
-    tables = []
-    for table in TABLES[result["name"]]:
-        columns, cells = _grid(table, result)
-        figures += _draw_charts(table, result) if table.drawn else []
-        tables.append((table.title, parts.Table([("", ""), *((column, table.source) for column in columns)], cells)))
-    about = f"{_read_summary(result['name'])} {_provenance(result)} {_describe_tuning(result)}"
-    open_targets = parts.Table([(column, "") for column in _TARGET_COLUMNS], targets)
-    return _Section(result["name"], about.replace("`", "").strip(), figures, open_targets, tables)
-
-
-_STATES: Final = {_MISSED: "failed", _NOT_MEASURED: "stopped"}
-
-
-def _draw_charts(table: Table, result: Result) -> Iterator[parts.Figure]:
-    """A chart for each column."""
-    columns, cells = _reword_cells(table, result)
-    for column in columns:
-        bars = {line: {"": row[column][0]} for line, row in cells.items() if column in row}
-        title = f"{table.title}, {column}"
-        yield parts.Figure(title, table.source, bar_chart(bars, title, table.show))
-
-
 def _grid(table: Table, result: Result) -> tuple[list[str], list[list[str]]]:
     """The columns of a table, and its rows as texts. Each row begins with its name."""
-    columns, cells = _reword_cells(table, result)
-    return columns, [[line, *(row[c][1] if c in row else "" for c in columns)] for line, row in cells.items()]
-
-
-def _reword_cells(table: Table, result: Result) -> tuple[list[str], dict[str, dict[str, tuple[Any, str]]]]:
-    """The columns of a table, and its cells by line and column. Names from the results file are in plain words."""
     cells = table.cells(result["rows"], partial(wording.reword, result["name"]))
-    return list(dict.fromkeys(column for row in cells.values() for column in row)), cells
+    columns = list(dict.fromkeys(column for row in cells.values() for column in row))
+    return columns, [[line, *(row.get(c, "") for c in columns)] for line, row in cells.items()]
 
 
 def _list_open_targets(result: Result) -> list[list[str]]:
@@ -294,25 +203,7 @@ def _describe_span(result: Result, field: str) -> str:
 
 
 def _link_section(name: str) -> str:
-    return f"[{name}]({_find_section(name)})"
-
-
-def _find_section(name: str) -> str:
-    return f"{'report' if name in SUITE else 'records'}.md#{name.replace('.', '')}"
-
-
-def _is_drill(name: str) -> bool:
-    return (_DRILLS / f"{name}.py").exists()
-
-
-def _read_summary(name: str) -> str:
-    """What a benchmark measures. If `summaries.toml` lacks it, this is its docstring's first line. Imports nothing."""
-    if summary := wording.load_summaries().get(name):
-        return summary
-    module = (_DRILLS if _is_drill(name) else HERE).joinpath(*name.split("."))
-    file = module / "__main__.py" if module.is_dir() else module.with_suffix(".py")
-    text = ast.get_docstring(ast.parse(file.read_text())) or ""
-    return text.splitlines()[0]
+    return f"[{name}](report.md#{name.replace('.', '')})"
 
 
 def _table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
@@ -324,10 +215,7 @@ def main() -> None:
     """Write the report."""
     found = load_results()
     write_atomically(HERE / "report.md", render_markdown(found).encode(), PUBLIC)
-    write_atomically(HERE / "records.md", render_records(found).encode(), PUBLIC)
     before, mark, rest = README.read_text().partition("<!-- measured -->\n")
     _, end, after = rest.partition("<!-- end -->")
     write_atomically(README, f"{before}{mark}{render_headline(merge_results(found))}\n{end}{after}".encode(), PUBLIC)
-    PAGE.parent.mkdir(exist_ok=True)
-    write_atomically(PAGE, render_html(found).encode(), PUBLIC)
-    print(f"{HERE / 'report.md'}\n{PAGE}")
+    print(HERE / "report.md")

@@ -10,20 +10,3 @@ manual show them beside the record's baselines."""
 RESUMED: Final = ("own_networks", *PRESETS)
 """Benchmarks that take `--keep`, and continue after their last finished row."""
 SUITE: Final = (*WHOLE, *RESUMED)
-FINISHED_STUDIES: Final = dict.fromkeys(
-    [
-        "backbone_conversion",
-        "byzantine",
-        "clip",
-        "codecs",
-        "from_ann",
-        "non_iid",
-        "pauses",
-        "private_workers",
-        "published",
-        "tad_sr",
-        "video_reading",
-    ],
-    "63065e5c",
-) | {"rare_classes": "ce3fb917"}
-"""Records whose program is gone, with a commit that has it."""

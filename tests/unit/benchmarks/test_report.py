@@ -17,14 +17,13 @@ from support.results import finish, get_processor, list_commits, must, name_proc
 
 from benchmarks.report import wording, writer
 from benchmarks.report.current_rows import merge_results
-from benchmarks.report.derived_rows import average, count, keep
-from benchmarks.report.origins import find_origin, list_result_files
+from benchmarks.report.derived_rows import average
+from benchmarks.report.origins import find_origin
 from benchmarks.report.readme import render_headline
-from benchmarks.report.repeated_targets import REPEATED_TARGETS
 from benchmarks.report.result_table import Table
 from benchmarks.report.tables import TABLES
 from benchmarks.report.tuning import TUNING
-from benchmarks.suite import FINISHED_STUDIES, PRESETS, SUITE
+from benchmarks.suite import SUITE
 from neurofed.cli import bench, cli
 from neurofed.errors import MachineError, UnknownNameError
 
@@ -34,30 +33,46 @@ ROWS = [
     {"who": "they", "size": 2, "cpu_ms": None, "low": 3.5, "high": 5.0},
     {"who": "they", "accuracy": 0.5},
 ]
-TIMES = Table("Time", "measured", ("who",), {"cpu_ms": ""}, "size", spread=("low", "high"), drawn=True)
+TIMES = Table("Time", "measured", ("who",), {"cpu_ms": ""}, "size")
 
 
-def render_both(found):
-    return writer.render_records(found) + writer.render_markdown(found)
+def find_first(found):
+    return next(result for result in found if result["name"] == SUITE[0])
+
+
+def list_record_sections():
+    _, *parts = re.split(r"^### (\S+)$", (writer.HERE / "records.md").read_text(), flags=re.MULTILINE)
+    return dict(zip(parts[::2], parts[1::2], strict=True))
+
+
+def test_each_record_has_a_section_with_its_commit_and_its_misses() -> None:
+    sections = list_record_sections()
+    records = [result for result in writer.load_results() if result["name"] not in SUITE]
+    assert set(sections) == {record["name"] for record in records}
+    for record in records:
+        section = sections[record["name"]]
+        for commit, origin in record["origins"].items():
+            assert origin.get("recorded_in", commit) in section, record["name"]
+        missed = sum(not entry["met"] and entry["value"] is not None for entry in record["must"])
+        assert section.count("| MISSED |") == missed or "The suite repeats" in section, record["name"]
 
 
 @pytest.mark.slow
 def test_the_committed_report_is_that_of_the_committed_results() -> None:
     found = writer.load_results()
     assert writer.render_markdown(found) == (writer.HERE / "report.md").read_text(), "run `make report`"
-    assert writer.render_records(found) == (writer.HERE / "records.md").read_text(), "run `make report`"
     assert f"<!-- measured -->\n{render_headline(merge_results(found))}\n<!-- end -->" in writer.README.read_text(), (
         "run `make report`"
     )
 
 
 @pytest.mark.slow
-def test_every_missed_target_is_in_the_report_and_on_the_page() -> None:
+def test_every_missed_target_is_in_the_report() -> None:
     found = writer.load_results()
-    missed = sum(not entry["met"] and entry["value"] is not None for result in found for entry in result["must"])
+    targets = [entry for result in found if result["name"] in SUITE for entry in result["must"]]
+    missed = sum(not entry["met"] and entry["value"] is not None for entry in targets)
     assert missed > 0
-    assert render_both(found).count("| MISSED |") == missed
-    assert writer.render_html(found).count(">MISSED</span>") == missed
+    assert writer.render_markdown(found).count("| MISSED |") == missed
 
 
 @pytest.mark.slow
@@ -65,23 +80,21 @@ def test_met_targets_are_left_out_and_missed_ones_differ_from_unmeasured_ones() 
     found = writer.load_results()
     for result in found:
         result["must"][:] = []
-    found[0]["must"].extend(
+    find_first(found)["must"].extend(
         [must("a met target", 5, ">=", 5), must("boards", 4, ">=", 5), must("rounds", None, "==", 400)]
     )
-    text, page = render_both(found), writer.render_html(found)
+    text = writer.render_markdown(found)
     assert "| boards | >= 5 | 4 | MISSED | The cause is not known. |\n" in text
     assert "| rounds | == 400 |  | not measured |" in text
-    assert page.count(">MISSED</span>") == page.count(">not measured</span>") == 1
-    for report in (text, page):
-        assert "a met target" not in report
-        assert " 3 targets, with 1 missed and 1 not measured." in report
+    assert "a met target" not in text
+    assert " 3 targets, with 1 missed and 1 not measured." in text
 
 
 @pytest.mark.slow
 def test_each_benchmark_says_which_data_chose_its_settings() -> None:
     found = writer.load_results()
-    assert set(TUNING) == {result["name"] for result in found} | set(PRESETS)
-    text = render_both(found)
+    assert set(TUNING) == set(SUITE)
+    text = writer.render_markdown(found)
     assert "| benchmark | subject | settings chosen on |" in text
     for name, (data, reason) in TUNING.items():
         assert re.search(rf"^\| \[{name}\]\S+ \| [^|]+ \| {data} \|", text, re.MULTILINE), name
@@ -91,7 +104,7 @@ def test_each_benchmark_says_which_data_chose_its_settings() -> None:
 
 @pytest.mark.slow
 def test_the_report_lists_the_data_that_benchmarks_read() -> None:
-    listed = render_both(writer.load_results()).partition("\n## Data sets\n")[2]
+    listed = writer.render_markdown(writer.load_results()).partition("\n## Data sets\n")[2]
     code = "".join(file.read_text() for file in writer.HERE.rglob("*.py")).replace('" / "', "/")
     paths = set(re.findall(r'data_folder\(\) / "([^"]+)"', code))
     assert paths
@@ -99,15 +112,14 @@ def test_the_report_lists_the_data_that_benchmarks_read() -> None:
 
 
 @pytest.mark.slow
-def test_the_report_and_the_page_have_no_empty_table() -> None:
+def test_the_report_has_no_empty_table() -> None:
     found = writer.load_results()
-    assert not re.search(r"--- \|\n(?!\|)", render_both(found))
-    assert "<tbody></tbody>" not in writer.render_html(found)
+    assert not re.search(r"--- \|\n(?!\|)", writer.render_markdown(found))
 
 
 def test_every_results_file_has_a_table_and_every_table_has_rows() -> None:
-    by_name = {result["name"]: result["rows"] for result in writer.load_results()}
-    assert set(TABLES) == {*by_name, *PRESETS}
+    by_name = {result["name"]: result["rows"] for result in writer.load_results() if result["name"] in SUITE}
+    assert set(TABLES) == set(by_name) == set(SUITE)
     for name, rows in by_name.items():
         assert TABLES[name], name
         for table in TABLES[name]:
@@ -141,8 +153,9 @@ def test_a_resumed_benchmark_shows_the_commits_and_dates_of_its_older_rows() -> 
     rows = [{"commit": "bbb"}, {"commits": ["aaa", "bbb"]}, {"commits": []}, {"mean": 1.0}]
     assert list_commits({"commit": "ccc", "rows": rows}) == ["bbb", "aaa", "ccc"]
     origins = {"bbb": {"date": "2026-01-03"}, "aaa": {"date": "2026-01-02", "recorded_in": "ddd"}}
-    first, *others = writer.load_results()
-    text = render_both([{**first, "origins": origins}, *others])
+    found = writer.load_results()
+    find_first(found)["origins"] = origins
+    text = writer.render_markdown(found)
     assert "| 2026-01-02 to 2026-01-03 |" in text
     assert "Commits: before ddd (2026-01-02), bbb (2026-01-03); seeds " in text
 
@@ -157,46 +170,32 @@ def test_rows_that_are_kept_from_another_machine_keep_its_processor(tmp_path: Pa
         result = json.loads(options.json.read_text())
         assert result["other_processors"] == {"aaa": "Z80"}
         assert get_processor(result, result["commit"]) == name_processor()
-    first, *others = writer.load_results()
-    mixed = {**first, "other_processors": {"aaa": "Z80"}, "origins": {"aaa": {"date": "2026-01-02"}}}
-    assert "Commit: aaa (2026-01-02, on Z80); seeds " in render_both([mixed, *others])
+    found = writer.load_results()
+    find_first(found).update(other_processors={"aaa": "Z80"}, origins={"aaa": {"date": "2026-01-02"}})
+    assert "Commit: aaa (2026-01-02, on Z80); seeds " in writer.render_markdown(found)
 
 
-def test_each_text_has_a_benchmark_and_each_reason_a_target() -> None:
+def test_each_text_has_a_benchmark() -> None:
     reasons = wording.load_reasons()
     assert {*wording.load_notes(), *wording.load_summaries(), *wording.load_labels(), *reasons} <= set(TABLES)
-    for record in (result for result in writer.load_results() if result["name"] not in SUITE):
-        for part in reasons.get(record["name"], {}):
-            assert any(part in target["name"] for target in record["must"]), (record["name"], part)
-
-
-def test_a_target_that_the_suite_repeats_counts_once() -> None:
-    stored = {file.stem: json.loads(file.read_text()) for file in list_result_files()}
-    loaded = {result["name"]: result for result in writer.load_results()}
-    assert set(REPEATED_TARGETS) == {name for name in PRESETS if "record" in stored[name]["rows"][0]}
-    for name, repeated in REPEATED_TARGETS.items():
-        record = stored[name]["rows"][0]["record"]
-        limits = [(target["op"], target["limit"]) for target in stored[record]["must"] if target["name"] in repeated]
-        assert limits == [(target["op"], target["limit"]) for target in loaded[name]["must"]], name
-        assert not {target["name"] for target in loaded[record]["must"]} & set(repeated), name
 
 
 @pytest.mark.parametrize(
     ("name", "stored", "shown"),
     [
-        ("skew", "gtsrb32, even, trial of last sums", "gtsrb32, IID, trial of the final head refit"),
-        ("skew", "seven uneven classes", "seven uneven classes"),
-        ("clip", "even", "even"),
+        ("suite.skew", "8000 images, even, preset", "8000 images, IID, resnet18-counts"),
+        ("suite.skew", "seven uneven classes", "seven uneven classes"),
+        ("main_job", "even", "even"),
     ],
 )
 def test_only_whole_phrases_of_the_same_benchmark_are_reworded(name: str, stored: str, shown: str) -> None:
     assert wording.reword(name, stored) == shown
 
 
-def test_contestants_stand_side_by_side_with_their_spread() -> None:
+def test_contestants_stand_side_by_side() -> None:
     assert TIMES.cells(ROWS) == {
-        "we": {"size: 1": (2.0, "2 (1 to 3)")},
-        "they": {"size: 1": (4.0, "4 (3.5 to 5)")},
+        "we": {"size: 1": "2"},
+        "they": {"size: 1": "4"},
     }
 
 
@@ -209,17 +208,6 @@ def test_a_mean_leaves_out_missing_figures() -> None:
         "high": 5.0,
         "accuracy": 0.5,
     }
-
-
-def test_a_count_includes_rows_whose_figure_is_none() -> None:
-    assert count("who", "cpu_ms", bool)(ROWS) == [
-        {"who": "we", "rows": 1, "passed": 1},
-        {"who": "they", "rows": 2, "passed": 1},
-    ]
-
-
-def test_a_table_can_show_some_rows() -> None:
-    assert keep("size", 2)(ROWS) == [ROWS[2]]
 
 
 def test_a_figure_that_would_hide_another_is_refused() -> None:
@@ -252,7 +240,7 @@ def test_an_installed_package_says_where_the_benchmarks_are(tmp_path: Path, monk
 
 def test_bench_knows_every_benchmark_with_results_and_no_shared_part(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bench, "_run_benchmark", lambda name, *_, **__: {"name": name})
-    names = [result["name"] for result in writer.load_results() if result["name"] not in FINISHED_STUDIES]
+    names = [*SUITE, *(name for name, text in list_record_sections().items() if "This study is finished" not in text)]
     result = CliRunner().invoke(cli, ["bench", "--json", *names])
     assert json.loads(result.output) == [{"name": name} for name in names]
     assert isinstance(CliRunner().invoke(cli, ["bench", "support"]).exception, UnknownNameError)
