@@ -53,6 +53,7 @@ class Camera(BaseHTTPRequestHandler):
                 time.sleep(1 / FRAMES_PER_S)
 
 
-if len(sys.argv) != 3 or not sys.argv[2].isdecimal():
-    sys.exit("expected a file and a port")
-ThreadingHTTPServer(("127.0.0.1", int(sys.argv[2])), Camera).serve_forever()
+if __name__ == "__main__":
+    if len(sys.argv) != 3 or not sys.argv[2].isdecimal():
+        sys.exit("expected a file and a port")
+    ThreadingHTTPServer(("127.0.0.1", int(sys.argv[2])), Camera).serve_forever()

@@ -197,7 +197,8 @@ def evaluate_classifier(
             correct += int((predicted == labels).sum())
             total += batch.size
             if predicted.shape == labels.shape == (batch.size,):
-                tally.add(labels.long().tolist(), predicted.tolist(), batch.groups)
+                confidences = outputs.float().softmax(1).amax(1).nan_to_num()
+                tally.add(labels.long().tolist(), predicted.tolist(), batch.groups, confidences.tolist())
     model.train(training)
     if not total:
         raise ConfigError("the test set is empty")

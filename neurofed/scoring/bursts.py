@@ -19,6 +19,12 @@ OLD_LABELS: Final = "old-labels"
 """A sample of all examples, also those for training, that had their label when the current model was accepted."""
 MAX_OLD_LABELS: Final = 64
 """Of each worker."""
+CONFIDENCE: Final = "confidence"
+"""The score of `OLD_LABELS`: the mean confidence of the answers, where a wrong answer counts as 0.
+
+A model can memorise labels that contradict each other, and then keeps its accuracy on them. But it loses its
+confidence, above all after a head refit, which calibrates the confidence on examples that it leaves out.
+"""
 _REMEMBERED_BURSTS: Final = 10
 _MAX_LABELS: Final = 1 << 31
 

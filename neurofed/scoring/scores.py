@@ -104,11 +104,12 @@ class PairedSums(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """One example: the indices of its class and of its group, and whether its class was predicted."""
+    """One example: the indices of its class and of its group, whether its class was predicted, and how surely."""
 
     label: int
     group: int
     is_correct: bool
+    confidence: float = 1.0
 
 
 class ClassScore(NamedTuple):
@@ -373,13 +374,23 @@ class Tally:
         self._groups: dict[Hashable, int] = {}
         self._answers: list[Answer] = []
 
-    def add(self, true: Sequence[int], predicted: Sequence[int], groups: Sequence[Hashable] | None = None) -> None:
-        """Count examples by the indices of their classes. Without `groups`, they are independent."""
-        for label, guess, group in zip(true, predicted, groups or [object() for _ in true], strict=True):
+    def add(
+        self,
+        true: Sequence[int],
+        predicted: Sequence[int],
+        groups: Sequence[Hashable] | None = None,
+        confidences: Sequence[float] = (),
+    ) -> None:
+        """Count examples by the indices of their classes. By default, they are independent and each answer is sure."""
+        examples = zip(
+            true, predicted, groups or [object() for _ in true], confidences or [1.0] * len(true), strict=True
+        )
+        for label, guess, group, confidence in examples:
             self._cells[label, guess] += 1
             self._examples[group] += 1
             self._correct[group] += label == guess
-            self._answers.append(Answer(label, self._groups.setdefault(group, len(self._groups)), label == guess))
+            group_index = self._groups.setdefault(group, len(self._groups))
+            self._answers.append(Answer(label, group_index, label == guess, confidence))
 
     def compute_scores(self, classes: Sequence[str]) -> Scores | None:
         """None if there are no examples, or if an index is not that of a class."""

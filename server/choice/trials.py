@@ -10,7 +10,7 @@ from typing import Final
 from neurofed import metrics
 from neurofed.options.compatibility import is_masked
 from neurofed.scoring.best import choose_score, is_fraction, rate
-from neurofed.scoring.bursts import NEW, OLD, OLD_LABELS, choose_burst_score
+from neurofed.scoring.bursts import CONFIDENCE, NEW, OLD, OLD_LABELS, choose_burst_score
 from neurofed.scoring.paired import find_squares, word_gain
 from neurofed.scoring.rule import MIN_WINSORISED, Trial, find_failed, winsorise_gain
 from neurofed.v1.control_pb2 import RunSpec
@@ -75,18 +75,18 @@ class ScorePairs:
 
     def _list_old(self) -> list[Trial]:
         """New labels must not outvote the old ones. Few are held out, so a sample of all of them counts too."""
-        held_out, labels = self._compare_group(OLD), self._compare_group(OLD_LABELS)
+        held_out = self._compare_group(OLD, choose_burst_score(self._run, self.means[0]))
+        labels = self._compare_group(OLD_LABELS, CONFIDENCE)
         if held_out and labels:  # the challenger need not repeat what the current model has only memorised
             memorised = max(0.0, labels.before - held_out.before)
             labels = labels._replace(allowance=labels.allowance + memorised)
         return [trial for trial in (held_out, labels) if trial]
 
-    def _compare_group(self, group: str) -> Trial | None:
+    def _compare_group(self, group: str, score: str) -> Trial | None:
         before, after = combine_group(self._before, group), combine_group(self._after, group)
         if before is None or after is None:
             return None
-        name = choose_burst_score(self._run, self.means[0])
-        trial = Trial(group, name, before.value, after.value, self._count(before.examples))
+        trial = Trial(group, score, before.value, after.value, self._count(before.examples))
         return trial._replace(allowance=max(self._run.max_drop, trial.slack))
 
     def _list_winsorised(self) -> list[Trial]:

@@ -7,18 +7,22 @@ the images that may decide, with their right labels.
 
 import contextlib
 import random
+import runpy
 import shutil
 from dataclasses import replace
 from functools import partial
 from itertools import count, product
+from pathlib import Path
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
+from PIL import Image
 from support.apps import AppGrid
 from support.folders import write_folder, write_image
 from support.linear_plugin import WORKLOAD, read_colour
 
+from neuro_engine.models.pretrained.source import DEFAULT_BACKBONE, find_source
 from neurofed.errors import CheckpointError, RunNotFoundError, RunStateError
 from neurofed.options import spec
 from neurofed.options.standing import ends_burst, is_standing
@@ -306,7 +310,40 @@ def test_new_labels_do_not_outvote_old_ones_of_which_none_is_held_out(open_site,
         write_image(site.folder / f"{node}/train/left/x{number}", "right", rng, side=8)
     site.train(name)
     checked = site.manager.get(name).snapshot.replacement
-    assert (site.deployed, checked.data, checked.before) == (f"{name}@2", "old-labels", 1)
+    assert (site.deployed, checked.data, checked.score) == (f"{name}@2", "old-labels", "confidence")
+
+
+@pytest.mark.drill
+@pytest.mark.parametrize("seed", range(20))
+def test_the_manuals_gates_learn_the_night_and_refuse_two_batches_of_swapped_labels(open_site, seed):
+    """The head has 960 features, so it memorises the swapped labels beside the right ones."""
+    try:
+        find_source(DEFAULT_BACKBONE)
+    except ValueError as error:
+        pytest.skip(f"needs the Hugging Face hub: {error}")
+    draw_gate = runpy.run_path(str(Path(__file__).parents[2] / "examples/gate_cameras.py"))["draw_gate"]
+    site, rng, classes = open_site(has_test_data=False), np.random.default_rng(seed), ("closed", "open")
+    for node in NODES:
+        shutil.rmtree(site.folder / str(node))
+
+    def label(*, is_night, swaps=False):
+        for node, is_open in product(NODES, [False, True] * 8):
+            (folder := site.folder / f"{node}/{classes[is_open != swaps]}").mkdir(parents=True, exist_ok=True)
+            Image.fromarray(draw_gate(node - 1, is_open, is_night, rng)).save(folder / f"x{rng.integers(1 << 40)}.jpg")
+
+    label(is_night=False)
+    settings = {"classes": ",".join(classes)}
+    name = site.submit(
+        workload="image-classification", preset="pretrained", settings=settings, local_steps=0, every_s=1, rounds=99
+    )
+    site.train(name)
+    label(is_night=True)
+    site.train(name)
+    assert site.deployed == f"{name}@2"
+    for _ in range(2):
+        label(is_night=True, swaps=True)
+        site.train(name)
+        assert site.deployed == f"{name}@2"
 
 
 @pytest.mark.parametrize(

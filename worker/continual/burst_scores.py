@@ -10,13 +10,14 @@ import copy
 import math
 import os
 from collections.abc import Callable, Mapping, Sequence
+from statistics import fmean
 
 import numpy as np
 import numpy.typing as npt
 import xxhash
 
 from neurofed import metrics
-from neurofed.scoring.bursts import MAX_OLD_LABELS, NEW, OLD, choose_burst_score
+from neurofed.scoring.bursts import MAX_OLD_LABELS, NEW, OLD, OLD_LABELS, choose_burst_score
 from neurofed.scoring.scores import Evaluation
 from worker.compat.contents import hash_earlier_contents, upgrade_contents
 from worker.data.split_history import find_history
@@ -131,16 +132,19 @@ def score_groups(
             if not whole or len(members) == len(own_data.test)
             else _score_part(trainer, own_data, members, evaluate)
         )
-        found |= _to_metrics(group, name, scores, len(members))
+        found |= _to_metrics(group, scores.get(name, math.nan), scores, len(members))
     return found
 
 
 def score_labels(
     group: str, trainer: Trainer, own_data: OwnData, examples: Sequence[Example], evaluate: Callable[[], Evaluation]
 ) -> dict[str, float]:
-    """As `score_groups`, for examples that need not be held out."""
+    """As `score_groups`, for examples that need not be held out. Old labels get the score `CONFIDENCE`."""
     scores = _score_part(trainer, own_data, [example._replace(held_out=True) for example in examples], evaluate)
-    return _to_metrics(group, metrics.ACCURACY, scores, len(examples))
+    value = scores.get(metrics.ACCURACY, math.nan)
+    if group == OLD_LABELS and scores.scores and (answers := scores.scores.answers):
+        value = fmean(answer.confidence * answer.is_correct for answer in answers)
+    return _to_metrics(group, value, scores, len(examples))
 
 
 def _score_part(
@@ -156,8 +160,8 @@ def _score_part(
     return scores
 
 
-def _to_metrics(group: str, name: str, scores: Evaluation, examples: int) -> dict[str, float]:
-    if not np.isfinite(scores.get(name, np.nan)):
+def _to_metrics(group: str, value: float, scores: Evaluation, examples: int) -> dict[str, float]:
+    if not math.isfinite(value):
         return {}
     key = f"{metrics.BURST}/{group}"
-    return {key: float(scores[name]), f"{key}/examples": scores.scores.examples if scores.scores else examples}
+    return {key: float(value), f"{key}/examples": scores.scores.examples if scores.scores else examples}

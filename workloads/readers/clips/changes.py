@@ -141,7 +141,7 @@ def _find_square(cells: Floats) -> tuple[int, int, int]:
     """Top, left and side of the square around nearly all change, in pixels. It may reach beyond the frame."""
     ends = []
     for profile in (cells.sum(1), cells.sum(0)):
-        shares = np.append(0, profile.cumsum()) / profile.sum()
+        shares = np.concatenate([[0.0], profile.cumsum()]) / profile.sum()
         ends.append(np.interp((_OUTSIDE_SHARE, 1 - _OUTSIDE_SHARE), shares, _CELL_PIXELS * np.arange(len(shares))))
     side = max(_MARGIN_FACTOR * np.diff(ends).max(), _MIN_SIDE_SHARE * _CELL_PIXELS * max(cells.shape))
     top, left = np.mean(ends, 1) - side / 2

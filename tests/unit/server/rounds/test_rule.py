@@ -78,8 +78,22 @@ def test_a_cycle_may_lose_a_tenth_of_the_old_examples_whatever_it_gains_on_new_o
 
 @pytest.mark.parametrize(
     ("held_out", "before", "after", "replaces"),
-    [(1, 1, 0.75, False), (1, 1, 0.9, True), (0.7, 1, 0.7, True), (0.7, 1, 0.5, False), (1, 0.8, 0.75, True)],
-    ids=["half of a scene is swapped", "a tenth", "memorised", "more than was memorised", "easy held-out examples"],
+    [
+        (1, 1, 0.75, False),
+        (1, 1, 0.9, True),
+        (0.7, 1, 0.7, True),
+        (0.7, 1, 0.5, False),
+        (1, 0.8, 0.75, True),
+        (1, 0.2, 0.15, False),
+    ],
+    ids=[
+        "half of a scene is swapped",
+        "a tenth",
+        "memorised",
+        "more than was memorised",
+        "easy held-out examples",
+        "flat outputs",
+    ],
 )
 def test_a_challenger_that_is_right_on_few_held_out_examples_must_also_keep_the_old_labels(
     held_out, before, after, replaces
