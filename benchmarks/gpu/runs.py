@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -22,7 +23,9 @@ from torch import nn
 import neurofed
 from benchmarks.binary_resnet.runs import deal_images, unpack_cifar10
 from benchmarks.fine_tuning.runs import score_model
-from benchmarks.gpu.parts import Bench, PartResult, set_up_torch, time_call
+from benchmarks.gpu import fedavg
+from benchmarks.gpu.parts import Bench, PartResult, set_up_torch, time_call, time_in_turns
+from benchmarks.preset_step.cases import NETS, OURS, Setup
 from benchmarks.simulate import workload as small
 from benchmarks.support.snn import peers
 from neuro_engine.network import SpikingNetwork
@@ -65,21 +68,38 @@ def _prepare_camera_pairs(work: Path) -> list[str]:
 
 @dataclass(frozen=True)
 class WholeRun:
-    """A part of the benchmark: five real workers train a preset of the README on the GPU, and on one core each."""
+    """A part of the benchmark: five real workers train a preset of the README on the GPU, and on one core each.
+
+    The peers are FedAvg loops with the ReLU network `net` of `benchmarks.preset_step`. They make as many steps as the
+    workers, but their batches are ready, and they neither send nor score a model.
+    """
 
     name: str
+    net: str
     prepare: Callable[[Path], list[str]]
     metric: str
 
     def __call__(self, bench: Bench) -> PartResult:
         """A short run first fills the caches of examples and of compiled kernels."""
         options = ["run", *self.prepare(bench.work), "--seed=0"]
-        short = run_command(bench, *options, "--rounds=2", f"--device={bench.device}")
-        if bench.quick:
-            return PartResult([self._describe(short, str(bench.device))], [])
-        with bench.alone():
-            reports = {name: run_command(bench, *options, f"--device={name}") for name in ("cpu", str(bench.device))}
-        return PartResult([self._describe(report, name) for name, report in reports.items()], [])
+        gpu = str(bench.device)
+        reports = {gpu: run_command(bench, *options, "--rounds=2", f"--device={gpu}")}
+        if not bench.quick:
+            with bench.alone():
+                reports = {name: run_command(bench, *options, f"--device={name}") for name in ("cpu", gpu)}
+        rows = [self._describe(report, name) for name, report in reports.items()]
+        return PartResult([*rows, *self._time_peers(bench, reports[gpu])], [])
+
+    def _time_peers(self, bench: Bench, report: Mapping[str, Any]) -> list[dict[str, Any]]:
+        steps = [int(worker["metrics"][metrics.STEPS]) for worker in report["rounds"][-1]["workers"]]
+        contestants = NETS[self.net].prepare(Setup(bench.work, {}, bench.quick))
+        loops = {name: partial(fedavg.run_peer_round, one, steps) for name, one in contestants.items() if name != OURS}
+        rounds_s = {name: statistics.median(turns_s) for name, turns_s in time_in_turns(loops, bench, 1).items()}
+        ours_s = _measure_later_rounds(report)
+        return [
+            {"run": self.name, "contestant": name, "steps": sum(steps), "round_s": s, "our_speed": s / ours_s}
+            for name, s in rounds_s.items()
+        ]
 
     def _describe(self, report: Mapping[str, Any], device: str) -> dict[str, Any]:
         return {
@@ -95,8 +115,8 @@ class WholeRun:
 
 
 WHOLE_RUNS = (
-    WholeRun("gestures", _prepare_gestures, metrics.ACCURACY),
-    WholeRun("perceptual", _prepare_camera_pairs, metrics.TEXTURE),
+    WholeRun("gestures", "gestures", _prepare_gestures, metrics.ACCURACY),
+    WholeRun("perceptual", "super-resolution, perceptual", _prepare_camera_pairs, metrics.TEXTURE),
 )
 
 
@@ -108,22 +128,17 @@ class _SpikingJellyLoop:
         conv, flatten = adapter.layers.Conv2d(3, 8, 3, 4), adapter.layers.Flatten()
         self._model = nn.Sequential(conv, adapter.neuron(), flatten, adapter.layers.Linear(512, small.CLASSES))
         self._parameters: list[torch.Tensor] = list(self._model.to(device).parameters())
-        self._global = [parameter.detach().clone() for parameter in self._parameters]
+        self._optimizer = torch.optim.SGD(self._parameters, small.LR)
         self._data = [[x.to(device) for x in small.block(client)] for client in range(clients)]
 
     def run_round(self) -> None:
-        totals = [torch.zeros_like(parameter) for parameter in self._global]
-        optimizer = torch.optim.SGD(self._parameters, small.LR)
-        for inputs, targets in self._data:
-            with torch.no_grad():
-                torch._foreach_copy_(self._parameters, self._global)
-            for x, y in zip(inputs.split(small.BATCH, 1), targets.split(small.BATCH), strict=True):
-                optimizer.zero_grad()
-                F.cross_entropy(self._adapter.run(self._model, x), y).backward()
-                optimizer.step()
-            with torch.no_grad():
-                torch._foreach_add_(totals, self._parameters)
-        self._global = [total / len(self._data) for total in totals]
+        fedavg.run_round(self._parameters, [partial(self._train, *block) for block in self._data])
+
+    def _train(self, inputs: torch.Tensor, targets: torch.Tensor) -> None:
+        for x, y in zip(inputs.split(small.BATCH, 1), targets.split(small.BATCH), strict=True):
+            self._optimizer.zero_grad()
+            F.cross_entropy(self._adapter.run(self._model, x), y).backward()
+            self._optimizer.step()
 
 
 def simulate_small_clients(bench: Bench) -> PartResult:

@@ -28,10 +28,11 @@ MAX_LOSS_ERROR, MIN_GRADIENT_COSINE = 0.05, 0.5
 
 
 class Contestant(NamedTuple):
-    """A step, and a function that compares its loss and gradient with those in float32."""
+    """A step, a function that compares its loss and gradient with those in float32, and the weights of a peer."""
 
     step: Step
     measure_quality: Callable[[], Row] = dict
+    parameters: Sequence[Tensor] = ()
 
 
 @dataclass(frozen=True)
@@ -52,16 +53,17 @@ class Peer:
 
     def iter_forms(self, suffix: str = "") -> Iterator[tuple[str, Contestant]]:
         """Each form that this processor runs well, with its name."""
+        form = partial(Contestant, parameters=self.parameters)
         if not self.parameters[0].is_cpu:
-            yield BFLOAT16 + suffix, Contestant(self._make_gpu_step(is_graphed=False))
-            yield GRAPHED + suffix, Contestant(self._make_gpu_step(is_graphed=True))
+            yield BFLOAT16 + suffix, form(self._make_gpu_step(is_graphed=False))
+            yield GRAPHED + suffix, form(self._make_gpu_step(is_graphed=True))
             return
-        yield FLOAT32 + suffix, Contestant(self._make_step(self.optimizers, in_bfloat16=False))
+        yield FLOAT32 + suffix, form(self._make_step(self.optimizers, in_bfloat16=False))
         if has_bfloat16():
             others = {f", {name}": optimizers for name, optimizers in self.bfloat16_optimizers.items()}
             for name, optimizers in {"": self.optimizers, **others}.items():
                 step = self._make_step(optimizers, in_bfloat16=True)
-                yield BFLOAT16 + name + suffix, Contestant(step, self._measure_bfloat16)
+                yield BFLOAT16 + name + suffix, form(step, self._measure_bfloat16)
 
     def _make_step(self, optimizers: Sequence[Optimizer], *, in_bfloat16: bool) -> Step:
         upcoming = itertools.cycle(self.batches)

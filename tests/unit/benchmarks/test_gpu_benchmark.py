@@ -9,8 +9,9 @@ import pytest
 import torch
 
 from benchmarks.gpu import __main__ as main
-from benchmarks.gpu import checks, presets, speed, steps
+from benchmarks.gpu import checks, fedavg, presets, runs, speed, steps
 from benchmarks.gpu.parts import Bench, PartResult, find_ratio
+from benchmarks.preset_step.peers import Contestant
 from benchmarks.support.snn.nets import Net
 from neuro_engine.kernels import choice
 from neuro_engine.models.topology import Conv, Flatten, Pool, Readout
@@ -75,6 +76,23 @@ def test_a_preset_is_timed_beside_its_peers_and_one_core(bench):
     (ours, *peers), musts = presets.PresetSteps("super-resolution, perceptual")(bench)
     assert min(ours["one_cpu_core_ms"], *(row["median_ms"] for row in peers)) > 0
     assert not musts[-1]["met"]  # a CPU has no CUDA graph
+
+
+def test_each_worker_of_a_peers_round_starts_from_the_same_weights():
+    weight = torch.nn.Parameter(torch.tensor([1.0]))
+    fedavg.run_peer_round(Contestant(lambda: weight.data.mul_(2), parameters=[weight]), [1, 3])
+    assert weight.item() == (2 + 8) / 2
+
+
+@pytest.mark.slow
+@pytest.mark.drill
+@pytest.mark.timeout(900)
+def test_a_whole_run_is_timed_beside_loops_with_as_many_steps(bench):
+    options = ["--workload=super-resolution", "--preset=fast", "--set=workload.data=leaves", "--local-steps=2"]
+    run = runs.WholeRun("fast", "super-resolution, fast", lambda _: [*options, "--workers=2"], "psnr-db")
+    (ours, *peers), _ = run(bench)
+    assert {peer["steps"] for peer in peers} == {4}
+    assert min(row["round_s"] for row in (ours, *peers)) > 0
 
 
 def test_a_missing_contestant_misses_its_aim():
