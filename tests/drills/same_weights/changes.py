@@ -2,39 +2,52 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import pytest
 
-Switch = Callable[[pytest.MonkeyPatch, Any], None]
 REFUSALS: dict[str, str] = {}
 """A part of the message, and what is refused."""
 
 
+class ReleasedModels(NamedTuple):
+    """The digests of what the release has kept in a row: after any round, and at the end of a run."""
+
+    checkpoints: Sequence[object]
+    finals: Sequence[object]
+    digest: Callable[[Mapping[str, Any]], object]
+
+
 class Change(NamedTuple):
-    """`may_affect` takes a row and the notes of its runs. `turn_off` takes the module of the pairs' test."""
+    """`may_affect` takes a row and the notes of its runs."""
 
     may_affect: Callable[[Mapping[str, str], str], bool]
-    turn_off: Switch
+    turn_off: Callable[[pytest.MonkeyPatch, ReleasedModels], None]
 
 
-def _set(**settings: str) -> Switch:
-    def turn_off(patch: pytest.MonkeyPatch, checks: Any) -> None:
-        to_run = checks.to_run
+def _repeat_choices(patch: pytest.MonkeyPatch, released: ReleasedModels) -> None:
+    """A challenger wins if the release has kept these very bits. This code must still train them itself."""
+    from server.choice.judge import Judge  # the release, which also imports this file, has neither
+    from server.choice.selection import ModelSelection
 
-        def add_settings(row: Mapping[str, str]) -> Any:
-            run = to_run(row)
-            run.settings.update(settings)
-            return run
+    compare, choose_final, kept = Judge.compare, ModelSelection._choose_final, [released.checkpoints]
 
-        patch.setattr(checks, "to_run", add_settings)
+    def compare_as_released(judge: Judge, current: Any, challenger: Any) -> Any:
+        pairs = compare(judge, current, challenger)
+        checked = pairs.decide()
+        checked.replaces = released.digest(challenger.whole) in kept[-1]
+        patch.setattr(pairs, "decide", lambda *_: checked)
+        return pairs
 
-    return turn_off
+    def choose_released_final(*arguments: Any) -> Any:
+        kept.append(released.finals)
+        chosen = choose_final(*arguments)
+        kept.pop()
+        return chosen
+
+    patch.setattr(Judge, "compare", compare_as_released)
+    patch.setattr(ModelSelection, "_choose_final", choose_released_final)
 
 
-def _replace(target: str, replacement: Callable[..., Any]) -> Switch:
-    return lambda patch, _: patch.setattr(target, replacement)
-
-
-CHANGES: dict[str, Change] = {}
+CHANGES = {"the one rule that chooses models": Change(lambda *_: True, _repeat_choices)}

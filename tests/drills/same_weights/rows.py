@@ -15,13 +15,14 @@ import pytest
 from property import test_option_pairs as checks
 from support import pairs
 
-from drills.same_weights.changes import CHANGES
+from drills.same_weights.changes import CHANGES, ReleasedModels
 from neurofed.errors import ConfigError
 from neurofed.privacy import discrete_gaussian
 from server.privacy import noise
 
 ORDER = json.loads(os.environ["SAME_WEIGHTS"])
 ROWS_FILE, RECORDS = Path(ORDER["rows"]), Path(ORDER["records"])
+RELEASE = ROWS_FILE.with_name("release")
 spy, sources = checks.spy, checks.sources
 assert Path(noise.__file__).is_relative_to(Path.cwd()), "the code of another folder would train"
 
@@ -60,6 +61,13 @@ def _describe(saved):
     return {"model_round": saved.model_round, "model": _digest(saved.model), "memory": _digest(saved.memory)}
 
 
+def _read_released_models(name):
+    runs = json.loads((RELEASE / f"{name}.json").read_text()).get("runs", ())
+    initial = [json.loads(line) for file in RELEASE.glob("sources.jsonl") for line in file.read_text().splitlines()]
+    checkpoints = [saved["model"] for run in runs for saved in run["rounds"].values()]
+    return ReleasedModels(checkpoints, [*initial, *(run["final"]["model"] for run in runs)], _digest)
+
+
 @pytest.fixture
 def runs(monkeypatch):
     """The runs that a test trains. Their secret noise is seeded, and the test of the pairs checks the rest."""
@@ -67,7 +75,10 @@ def runs(monkeypatch):
 
     def train_and_record(run, folder, spy):
         done = train(run, folder, spy)
-        if not folder.name.startswith("source"):  # an initial model trains only for the first row that needs it
+        if folder.name.startswith("source"):  # an initial model trains only for the first row that needs it
+            with (RECORDS / "sources.jsonl").open("a") as file:
+                print(json.dumps(_digest(run.checkpoints.newest().model)), file=file)
+        else:
             recorded.append(
                 {
                     "updates": {
@@ -97,7 +108,7 @@ def test_row(name, runs, spy, sources, tmp_path, monkeypatch):
     defaults = {factor: next(iter(levels)) for factor, levels in pairs.FACTORS.items()}  # for newer options
     row, kind = defaults | ROWS[name], name.partition(".")[0]
     for change in (ORDER["without"] or {}).get(name, ()):
-        CHANGES[change].turn_off(monkeypatch, checks)
+        CHANGES[change].turn_off(monkeypatch, _read_released_models(name))
     # This model also has the errors of the host's solver, whose pixels differ from the release's
     monkeypatch.setitem(pairs.WORKLOADS["interpolation"], "private_scores", "false")
     if kind == "xclip":
