@@ -31,10 +31,10 @@ def _repeat_choices(patch: pytest.MonkeyPatch, released: ReleasedModels) -> None
     from server.choice.judge import Judge  # the release, which also imports this file, has neither
     from server.choice.selection import ModelSelection
 
-    compare, choose_final, kept = Judge.compare, ModelSelection._choose_final, [released.checkpoints]
+    compare, choose_final, kept = Judge.compare_on, ModelSelection._choose_final, [released.checkpoints]
 
-    def compare_as_released(judge: Judge, current: Any, challenger: Any) -> Any:
-        pairs = compare(judge, current, challenger)
+    def compare_as_released(judge: Judge, data: Any, current: Any, challenger: Any) -> Any:
+        pairs = compare(judge, data, current, challenger)
         checked = pairs.decide()
         checked.replaces = released.digest(challenger.whole) in kept[-1]
         patch.setattr(pairs, "decide", lambda *_: checked)
@@ -46,7 +46,7 @@ def _repeat_choices(patch: pytest.MonkeyPatch, released: ReleasedModels) -> None
         kept.pop()
         return chosen
 
-    patch.setattr(Judge, "compare", compare_as_released)
+    patch.setattr(Judge, "compare_on", compare_as_released)
     patch.setattr(ModelSelection, "_choose_final", choose_released_final)
 
 
