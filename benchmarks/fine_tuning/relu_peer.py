@@ -20,6 +20,7 @@ from torch import Tensor, nn
 
 from benchmarks.pretrained.photos import Photos, PhotoSet
 from benchmarks.support.ledger import Row
+from neuro_engine.device import build_like
 from neuro_engine.models.pretrained.relu_resnet import ReluResNet, load_relu_network
 from workloads.data.distortion import shift, warp_or_shift
 from workloads.image_classification.settings import Settings
@@ -30,8 +31,7 @@ _HEAD_LR_FACTOR = 5.0
 """The head starts from zeros."""
 _CONTRAST_FLOOR = 5.0
 _SMOOTHING = 0.1
-_MEAN = torch.tensor([0.485, 0.456, 0.406]).view(3, 1, 1)
-_STD = torch.tensor([0.229, 0.224, 0.225]).view(3, 1, 1)
+_MEAN, _STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 _SCORED_AT_ONCE = 32
 
 
@@ -73,7 +73,8 @@ class ReluClassifier(nn.Module):
             std, mean = torch.std_mean(pixels.float(), (1, 2, 3), keepdim=True)
             images = (pixels - mean) / (std + _CONTRAST_FLOOR)
         else:
-            images = (pixels / 255 - _MEAN) / _STD
+            mean, std = (build_like(self.head.bias, torch.tensor, x).view(3, 1, 1) for x in (_MEAN, _STD))
+            images = (pixels / 255 - mean) / std
         images = images.contiguous(memory_format=torch.channels_last)
         logits: Tensor = self.head(self.stages(images).mean((2, 3)))
         return logits

@@ -5,12 +5,16 @@ from typing import NamedTuple
 
 import numpy as np
 
+import neurofed
+from neurofed.local_fleet import LocalData
 from neurofed.options import spec
+from neurofed.simulation import run as simulation
 from neurofed.v1.control_pb2 import RunSpec
 from server.sums.steps import apply_steps
 from support.backbones import write_tiny_resnet
+from support.common import need
 from support.esrgan_source import write_tiny_esrgan
-from support.folders import write_folder, write_image, write_image_pair, write_recording, write_video
+from support.folders import write_folder, write_image, write_image_pair, write_parts, write_recording, write_video
 from support.imdn_source import write_tiny_imdn
 from support.tiny_clip import write_tiny_clip
 from support.tiny_resnet18 import WIDTH, write_tiny_resnet18
@@ -96,6 +100,21 @@ def train_one_round(trainer):
         apply_steps(task, network, collect, is_trained=False, validates=True)
     load_state(network, trainer.train(state_arrays(network), 0, 1, 1, lambda *_: None).arrays)
     return network
+
+
+def assert_whole_run_completes(case, folder, device):
+    """A simulation of one round, with three workers and test data on the aggregator."""
+    if not case.startswith(("image", "super")):
+        need("av", "video")
+    run = describe_run(case, folder)
+    run.workers, run.rounds, run.local_steps = 3, 1, 1
+    data = LocalData("own", write_parts(folder / "parts", TINY_RUNS[case].write, [4, 4, 4], test_data=True))
+    options = simulation.SimulationOptions(run.workers, (run.chip,))
+    simulation.train(simulation.begin(folder / "run", run, options, data), options, data=data, devices=(device,))
+    report = neurofed.open_run(folder / "run").report
+    assert report["state"] == "completed", report["reason"]
+    assert not [note for note in report["notes"] if "device" in note]
+    assert report["rounds"][-1]["updates"] == run.workers
 
 
 def digest_weights(network):

@@ -176,6 +176,11 @@ class PeerTrainer:
         adapter = ADAPTERS[library]()
         self.model = build(net, adapter)
         self.model.to(device, memory_format=torch.channels_last)  # type: ignore[call-overload]
+        if library == "SpikingJelly" and device.type == "cuda":
+            from spikingjelly.activation_based.precision import PrecisionConfig, prepare_model_for_precision
+
+            # Without this, its Triton kernels refuse the float16 of mixed precision
+            prepare_model_for_precision(self.model, device, PrecisionConfig("fp16", neuron_storage="fp16"))
         self._run: Run = adapter.run
         self._optimizer = sgd(self.model.parameters())
         self._device, self._scaler = device, torch.amp.GradScaler(device.type)

@@ -114,12 +114,12 @@ class SpyTorch(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         currents, record = torch.einsum("abc,cd->abd", x, self.w1), []
-        out = syn = mem = torch.zeros(len(x), 200)
+        out = syn = mem = torch.zeros(len(x), 200, device=x.device)
         for current in currents.unbind(1):
             out, syn, mem = self.step(current, out, syn, mem)
             record.append(out)
         currents, record = torch.einsum("abc,cd->abd", torch.stack(record, dim=1), self.w2), []
-        syn = mem = torch.zeros(len(x), 20)
+        syn = mem = torch.zeros(len(x), 20, device=x.device)
         for current in currents.unbind(1):
             syn, mem = self.alpha * syn + current, self.beta * mem + syn
             record.append(mem)
@@ -168,7 +168,7 @@ class LearnedTimes(nn.Module):
         return self.h2o(spike), mem, b, spike
 
     def forward(self, x: Tensor) -> Any:
-        mem = b = spike = torch.zeros(len(x), 128)
+        mem = b = spike = torch.zeros(len(x), 128, device=x.device)
         total = 0
         for frame in x.unbind(1):
             scores, mem, b, spike = self.step(frame, mem, b, spike)

@@ -71,10 +71,12 @@ class MotionClassifier(LinearClassifier):
     def classify(self, x: Tensor) -> tuple[Tensor, Tensor | None]:
         """The logits, and the `FeatureStatistics.unknown_scores` if the model has a detector."""
         features, scores, _ = self.choose_views(x)
-        return self.layers["readout"](self.statistics(features)[None]), scores
+        logits = self.layers["readout"](self.statistics(features)[None])
+        return logits.to(x.device), None if scores is None else scores.to(x.device)
 
     def choose_views(self, x: Tensor) -> tuple[Tensor, Tensor | None, Tensor]:
         """Of each clip, the view that is most like the training clips: its features, unknown score and images."""
+        x = x.to(self.statistics.mean.device)
         views = self._iter_traced_views(x) if is_exporting() else self._iter_views(x)
         features, scores, images = next(views)
         if scores is None:

@@ -182,7 +182,7 @@ class MotionTask(MotionStreamTask[MotionClassifier]):
     def draw_view(self, model: MotionClassifier, views: Tensor) -> Array:
         """The images of the view that the model takes, for a result of `encode_views`."""
         with evaluation_mode(model):
-            _, _, images = model.choose_views(views.to(model.statistics.mean.device))
+            _, _, images = model.choose_views(views)
         return draw_images(images.view(-1, COLOURS, self.settings.size, self.settings.size).cpu())
 
     def file_input(self) -> FileInput:

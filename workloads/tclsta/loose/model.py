@@ -62,11 +62,11 @@ class WindowClassifier(SummedClassifier):
         self.register_buffer("head_factors", torch.tensor([1.0, FIRST_MEAN_FACTOR]))
 
     def forward(self, x: Tensor) -> Tensor:
-        return self.compute_logits(self.extract_windows(x))
+        return self.compute_logits(self.extract_windows(x)).to(x.device)
 
     def extract_windows(self, x: Tensor) -> Tensor:
         """The features (B, W, F)."""
-        features: Tensor = self.layers["stages"](x)
+        features: Tensor = self.layers["stages"](x.to(self.statistics.mean.device))
         return features.reshape(x.shape[1], -1, self.statistics.features)
 
     def compute_logits(self, features: Tensor) -> Tensor:
@@ -94,7 +94,7 @@ class WindowClassifier(SummedClassifier):
         """The logits, and the mean `FeatureStatistics.unknown_scores` of the windows if the model has a detector."""
         features = self.extract_windows(x)
         scores = self.statistics.unknown_scores(features) if self.has_sums else None
-        return self.compute_logits(features), None if scores is None else scores.mean(1)
+        return self.compute_logits(features).to(x.device), None if scores is None else scores.mean(1).to(x.device)
 
     def attend(self, features: Tensor) -> Tensor:
         """The attention (W,) for the predicted class of one clip, from its features (1, W, F)."""

@@ -79,13 +79,13 @@ def weigh_windows(model: WindowClassifier, clip: Clip, head: int) -> Tensor:
 
 
 def _compute_centred_scores(model: WindowClassifier, features: Tensor, head: int) -> Tensor:
-    scores: Tensor = model.statistics(features.to(model.deviations.device)) @ model.ridge_weights[:, head].T
-    return scores.cpu()
+    standardised: Tensor = model.statistics(features.to(model.statistics.mean.device))
+    return standardised.cpu() @ model.ridge_weights[:, head].T
 
 
 def _divide_for_validation(model: WindowClassifier, groups: Groups) -> Iterator[Sequence[Clip]]:
     """A group that has most windows of a class is left out clip by clip, because the others hardly teach it."""
-    totals = (model.ridge_biases[:, 0] * model.statistics.examples / len(WINDOWS)).round().cpu()
+    totals = (model.ridge_biases[:, 0] * model.statistics.examples.cpu() / len(WINDOWS)).round()
     for group in groups:
         counts = _label_windows(group).bincount(minlength=len(totals)) // len(WINDOWS)
         if (2 * counts > totals).any():
@@ -96,7 +96,7 @@ def _divide_for_validation(model: WindowClassifier, groups: Groups) -> Iterator[
 
 def _leave_out(model: WindowClassifier, clips: Sequence[Clip], residuals: Tensor) -> tuple[Tensor, Tensor]:
     """`FeatureStatistics.leave_groups_out` for one group."""
-    features = torch.cat([clip.features for clip in clips]).to(model.deviations.device)
+    features = torch.cat([clip.features for clip in clips]).to(model.statistics.mean.device)
     return model.statistics.leave_groups_out([features], [residuals])
 
 
@@ -127,10 +127,10 @@ def _predict_left_out(model: WindowClassifier, clips: Sequence[Clip]) -> tuple[T
     attention = torch.cat([weigh_windows(model, clip, HEADS - 2) for clip in clips])
     weights = torch.stack([attention, torch.ones_like(attention)], 1)
     classes = F.one_hot(_label_windows(clips), model.statistics.classes)
-    targets = weights[..., None] * classes[:, None] - model.ridge_biases[:, heads].T.cpu()
+    targets = weights[..., None] * classes[:, None] - model.ridge_biases[:, heads].T
     fitted = [torch.stack([_compute_centred_scores(model, x, head) for head in heads], 1) for x, _ in clips]
     errors, _ = _leave_out(model, clips, (targets - torch.cat(fitted)).flatten(1))
-    scores = standardise(targets - errors.view_as(targets), model.deviations[:, heads].T.cpu())
+    scores = standardise(targets - errors.view_as(targets), model.deviations[:, heads].T)
     by_clip = _split_by_clip(scores, clips)
     attended = torch.cat([model.pool(own[None, :, 0]) for own in by_clip])
     return attended, torch.stack([own[:, 1].mean(0) for own in by_clip]), labels

@@ -224,7 +224,7 @@ class LooseTask(MotionStreamTask[WindowClassifier]):
 
     def _draw_attention(self, model: WindowClassifier, inputs: Tensor) -> Array:
         with evaluation_mode(model):
-            weights = model.attend(model.extract_windows(inputs.to(model.deviations.device)))
+            weights = model.attend(model.extract_windows(inputs))
         return draw_attention(weights, inputs.view(len(weights), -1, self.settings.size, self.settings.size).cpu())
 
     def file_input(self) -> FileInput:

@@ -6,6 +6,7 @@ import pytest
 import support.device
 import torch
 from support.device import host_reads, pretend
+from support.families import TINY_RUNS, assert_whole_run_completes
 
 from neuro_engine import device as choice
 from neuro_engine.chip import Chip
@@ -16,6 +17,7 @@ from neuro_engine.network import SpikingNetwork
 from neurofed import metrics
 from neurofed.options import spec
 from neurofed.v1.control_pb2 import RunSpec
+from server.rounds.evaluation import BackgroundThread, InlineWork
 from worker.trainer import Trainer
 from workloads import registry
 from workloads.tclsta.two_streams.collaboration import Dropout
@@ -67,6 +69,19 @@ def test_a_worker_gets_the_same_result_on_another_device(monkeypatch, workload):
     with pretend() as gpu:
         monkeypatch.setattr(device, "_gpu", [gpu])
         assert _trained(_run(workload)) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "case", [pytest.param(case, marks=[pytest.mark.drill] * (case != "tclsta fused")) for case in TINY_RUNS]
+)
+def test_a_whole_run_of_each_family_mixes_no_devices(monkeypatch, tmp_path, case):
+    """It has the head refits, the scores and the samples, which call single layers and use buffers on the CPU."""
+    monkeypatch.setattr(BackgroundThread, "submit", InlineWork.submit)  # only this thread has the device
+    with pretend() as gpu:
+        monkeypatch.setattr(device, "_gpu", [gpu])
+        monkeypatch.setattr(device, "use", lambda *_: "cuda:0")
+        assert_whole_run_completes(case, tmp_path, "cpu")
 
 
 @pytest.mark.slow

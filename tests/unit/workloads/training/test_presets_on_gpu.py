@@ -10,7 +10,7 @@ import pytest
 import support.device
 import torch
 from support.common import need
-from support.families import TINY_RUNS, create_trainer, train_one_round
+from support.families import TINY_RUNS, assert_whole_run_completes, create_trainer, train_one_round
 
 from neuro_engine.engines import forward
 from neuro_engine.replay import cuda
@@ -108,3 +108,9 @@ def test_graphs_change_no_weight_and_no_count(gpu, monkeypatch, tmp_path, case):
         assert bits != {name: array.tobytes() for name, array in arrays.items()}
         found.append((bits, result.metrics, dict(trainer.evaluate(result.arrays))))
     assert found[0] == found[1]
+
+
+@pytest.mark.skipif(not HAS_GPU, reason="this machine has no GPU")
+@pytest.mark.parametrize("case", TINY_RUNS)
+def test_a_whole_run_completes(gpu, tmp_path, case):
+    assert_whole_run_completes(case, tmp_path, "cuda")
