@@ -9,7 +9,7 @@ as it is, so updates are averaged as usual. The host does the whitening, which t
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -93,13 +93,6 @@ def _can_fuse(weight: Tensor) -> bool:
     return kernels_of(weight) is native and can_update(weight)
 
 
-def _whiten_gradient(basis: _Basis, update: ConvUpdate) -> Tensor:
-    """The weights' gradient for centred and whitened inputs, as rows (N, I)."""
-    of_mean = (update.bias_grad * update.to_bias).view(-1, 1, 1, 1)
-    rows = torch.addcmul(update.weight_grad.movedim(1, 3), of_mean, basis.mean, value=-1)
-    return basis.whiten(rows.flatten(0, 2))
-
-
 class WhitenedAdam(Optimizer):
     """Trains converted convolutions, and other parameters with plain Adam at its own rate.
 
@@ -153,8 +146,7 @@ class WhitenedAdam(Optimizer):
         self._update_convs(warm_up * convs["lr"])
         for parameter in head["params"]:
             if parameter.grad is not None:
-                (change,) = self._compute_changes([parameter], [parameter.grad], warm_up * head["lr"])
-                parameter.add_(change)
+                parameter.add_(self._compute_change(parameter, parameter.grad, warm_up * head["lr"]))
 
     def _describe_update(self, basis: _Basis, lr: float) -> ConvUpdate | None:
         """None if the convolution has no gradients."""
@@ -169,31 +161,27 @@ class WhitenedAdam(Optimizer):
         )  # fmt: skip
 
     def _update_convs(self, lr: float) -> None:
-        fused, in_torch = [], []
+        fused = []
         for basis in self._bases:
             if (update := self._describe_update(basis, lr)) is None:
                 continue
             if _can_fuse(update.weight):
                 fused.append(update._replace(weight_grad=put_outputs_last(update.weight_grad)))
             else:
-                in_torch.append((basis, update))
+                self._update_in_torch(basis, update)
         if fused:
             update_convs(fused, _BETAS, _EPSILON)
-        if in_torch:
-            self._update_in_torch(in_torch)
 
-    def _update_in_torch(self, convs: Sequence[tuple[_Basis, ConvUpdate]]) -> None:
-        """Adam makes one step of rate 1 for all tensors, because one alone keeps only a few cores of a GPU busy."""
-        parameters = [x for _, update in convs for x in (update.weight, update.bias)]
-        gradients = [x for basis, update in convs for x in (_whiten_gradient(basis, update), update.bias_grad)]
-        changes = self._compute_changes(parameters, gradients, 1.0)
-        for (basis, update), whitened, shift in zip(convs, changes[::2], changes[1::2], strict=True):
-            weight_rate, bias_rate = update.rates
-            change = basis.whiten(whitened).view(update.weight.movedim(1, 3).shape)
-            update.weight.add_(change.movedim(3, 1), alpha=weight_rate)
-            # The bias takes back what the new weights add for the mean input
-            shift.addmv_(change.sum((1, 2)), basis.mean, beta=bias_rate, alpha=-weight_rate)
-            update.bias.addcmul_(update.to_bias, shift)
+    def _update_in_torch(self, basis: _Basis, update: ConvUpdate) -> None:
+        outputs, inputs, side, _ = update.weight.shape
+        of_mean = (update.bias_grad * update.to_bias).view(-1, 1, 1, 1)
+        rows = torch.addcmul(update.weight_grad.movedim(1, 3), of_mean, basis.mean, value=-1)
+        whitened = self._compute_change(update.weight, basis.whiten(rows.reshape(-1, inputs)), update.rates[0])
+        change = basis.whiten(whitened).view(outputs, side, side, inputs)
+        update.weight.add_(change.movedim(3, 1))
+        # The bias takes back what the new weights add for the mean input
+        shift = self._compute_change(update.bias, update.bias_grad, update.rates[1])
+        update.bias.add_(update.to_bias * (shift - change.sum((1, 2)) @ basis.mean))
 
     def _find_state(self, parameter: Tensor) -> dict[str, Tensor]:
         state: dict[str, Tensor] = self.state[parameter]
@@ -203,14 +191,13 @@ class WhitenedAdam(Optimizer):
             )
         return state
 
-    def _compute_changes(self, parameters: Sequence[Tensor], gradients: Sequence[Tensor], lr: float) -> list[Tensor]:
-        """Adam's steps for gradients with their parameters' numbers of elements, in any order."""
-        states = [self._find_state(parameter) for parameter in parameters]
-        means, squares, steps = ([state[name] for state in states] for name in (*_MOMENTS, "step"))
-        changes = [parameter.new_zeros(parameter.shape) for parameter in parameters]
-        shaped = [x.contiguous().view_as(change) for x, change in zip(gradients, changes, strict=True)]
+    def _compute_change(self, parameter: Tensor, gradient: Tensor, lr: float) -> Tensor:
+        """Adam's step for a gradient with the parameter's number of elements, in any order."""
+        state = self._find_state(parameter)
+        change = parameter.new_zeros(parameter.shape)
         adam(
-            changes, shaped, means, squares, [], steps, fused=True, amsgrad=False, beta1=_BETAS[0], beta2=_BETAS[1],
-            lr=lr, weight_decay=0.0, eps=_EPSILON, maximize=False,
+            [change], [gradient.contiguous().view_as(change)], [state["exp_avg"]], [state["exp_avg_sq"]], [],
+            [state["step"]], fused=True, amsgrad=False, beta1=_BETAS[0], beta2=_BETAS[1], lr=lr, weight_decay=0.0,
+            eps=_EPSILON, maximize=False,
         )  # fmt: skip
-        return [change.view_as(x) for x, change in zip(gradients, changes, strict=True)]
+        return change.view_as(gradient)
