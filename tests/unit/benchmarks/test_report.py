@@ -54,7 +54,7 @@ def test_each_record_has_a_section_with_its_commit_and_its_misses() -> None:
         for commit, origin in record["origins"].items():
             assert origin.get("recorded_in", commit) in section, record["name"]
         missed = sum(not entry["met"] and entry["value"] is not None for entry in record["must"])
-        assert section.count("| MISSED |") == missed or "The suite repeats" in section, record["name"]
+        assert section.count("| MISSED |") == missed, record["name"]
 
 
 @pytest.mark.slow
