@@ -31,7 +31,8 @@ _HEAD_LR_FACTOR = 5.0
 """The head starts from zeros."""
 _CONTRAST_FLOOR = 5.0
 _SMOOTHING = 0.1
-_MEAN, _STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
+_MEAN = (0.485, 0.456, 0.406)
+_STD = (0.229, 0.224, 0.225)
 _SCORED_AT_ONCE = 32
 
 

@@ -130,8 +130,8 @@ class StreamsTask(ClipClassifier[S]):
                 for name, probability in predict_parts(model, batch.inputs).items():
                     correct[name] += int((probability.argmax(1) == batch.targets).sum())
                     if not name:
-                        predicted, confidences = probability.argmax(1), probability.amax(1).nan_to_num()
-                        tally.add(batch.targets.tolist(), predicted.tolist(), batch.groups, confidences.tolist())
+                        confidences = probability.amax(1).nan_to_num().tolist()
+                        tally.add(batch.targets.tolist(), probability.argmax(1).tolist(), batch.groups, confidences)
                         loss_sum += float(self.loss(probability.clamp_min(1e-38).log(), batch.targets)) * batch.size
                 total += batch.size
         if not total:
